@@ -1,6 +1,9 @@
 //! What casts, operators and functions may ask of the session in which they are evaluated. Those who evaluate them implement it.
 
+mod routine_call;
 pub mod testing;
+
+pub use routine_call::RoutineCall;
 
 use crate::board::{AdvisoryLock, Signal};
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table};
@@ -129,6 +132,13 @@ pub trait EvalContext: Send + Sync {
     /// 42809 for another relation, 25006, 2200H, 22003, 55000, and those of transactions.
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
         Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// Runs a user-defined routine without access to tables. Returns its value, or the rows of a set.
+    ///
+    /// # Errors
+    /// 0A000 if it reads or writes a table, and the errors of the routine.
+    fn call_routine(&self, call: &RoutineCall, _arguments: Vec<Value>) -> Result<Vec<Value>, Error> {
+        Err(Error::unsupported(format_args!("calling {}() outside a session", call.routine.name), ""))
     }
     /// Calls that concern other sessions.
     ///

@@ -71,7 +71,10 @@ pub use pattern::{like, like_insensitive, regex_matches};
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
 pub use reg::{io_function, support_function};
 pub use regexp::regex_is_unchanged;
-pub use registry::{Argument, Call, Declared, Parameter, Procedure, Pseudo, listed, overloads, procedure_by_oid};
+pub use registry::{
+    Argument, Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
+    choose_routine, listed, overloads, procedure_by_oid, undefined_function,
+};
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use system::{format_type, quote_literal};
 pub use user_types::{Validator, domain_check, domain_type_of, domain_violation, user_type_name};

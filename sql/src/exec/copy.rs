@@ -3,11 +3,12 @@
 use bytes::BytesMut;
 
 use super::row_writer::{KeyCheck, RowWriter};
-use super::{Run, SelectStream};
+use super::{Run, SelectStream, evaluate};
 use crate::error::{Error, SqlState};
 use crate::format::copy::{CopyOptions, CopyReader, write_record};
 use crate::format::{decode_text, encode_text};
 use crate::plan::expression::Expr;
+use crate::plan::routine_call::Calls as _;
 use crate::plan::select::SelectPlan;
 use crate::plan::write::CopyInPlan;
 use crate::storage::Transaction;
@@ -20,6 +21,10 @@ pub struct CopyInState {
     defaults: Vec<Value>,
     /// Columns whose defaults differ from row to row, such as `gen_random_uuid()`.
     volatile: Vec<usize>,
+    /// Columns whose defaults call routines.
+    calling: Vec<usize>,
+    /// Whether a default or a check may run a VOLATILE routine, which must see the earlier rows.
+    has_effects: bool,
     rows: u64,
     since_yield: usize,
 }
@@ -30,13 +35,22 @@ impl CopyInState {
     /// # Errors
     /// What evaluating defaults reports.
     pub fn new(plan: &CopyInPlan, run: &Run) -> Result<CopyInState, Error> {
-        let once =
-            |default: &Expr| if default.is_volatile() { Ok(Value::Null) } else { default.eval(&run.scope(), &[]) };
+        let once = |default: &Expr| {
+            if default.is_volatile() || default.calls_routine() {
+                Ok(Value::Null)
+            } else {
+                default.eval(&run.scope(), &[])
+            }
+        };
+        let (calling, plain): (Vec<_>, Vec<_>) =
+            (0..plan.defaults.len()).partition(|column| plan.defaults[*column].calls_routine());
         Ok(CopyInState {
             reader: CopyReader::new(plan.options.clone()),
             writer: Box::new(RowWriter::new(plan.target.clone(), KeyCheck::Storage)),
             defaults: plan.defaults.iter().map(once).collect::<Result<_, _>>()?,
-            volatile: (0..plan.defaults.len()).filter(|column| plan.defaults[*column].is_volatile()).collect(),
+            volatile: plain.into_iter().filter(|column| plan.defaults[*column].is_volatile()).collect(),
+            calling,
+            has_effects: plan.target.has_effects() || plan.defaults.iter().any(Expr::has_effects),
             rows: 0,
             since_yield: 0,
         })
@@ -55,10 +69,7 @@ impl CopyInState {
     ) -> Result<(), Error> {
         self.reader.push(data);
         while let Some(mut row) = self.row(plan, run, false)? {
-            self.writer
-                .change(None, Some(&mut row), &run.context, transaction)
-                .await
-                .map_err(|error| self.in_context(plan, error))?;
+            self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
             self.rows += 1;
             self.since_yield += 1;
             if self.since_yield >= super::BATCH_ROWS {
@@ -80,14 +91,29 @@ impl CopyInState {
         transaction: &mut dyn Transaction,
     ) -> Result<u64, Error> {
         if let Some(mut row) = self.row(plan, run, true)? {
-            self.writer
-                .change(None, Some(&mut row), &run.context, transaction)
-                .await
-                .map_err(|error| self.in_context(plan, error))?;
+            self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
             self.rows += 1;
         }
         self.writer.finish(&run.context, transaction).await?;
         Ok(self.rows)
+    }
+
+    async fn write(
+        &mut self,
+        row: &mut [Value],
+        plan: &CopyInPlan,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        for column in &self.calling {
+            let default = &plan.defaults[*column..=*column];
+            row[*column] = Box::pin(evaluate::values(default, &[], run, transaction)).await?.swap_remove(0);
+        }
+        self.writer.change(None, Some(row), &run.context, transaction).await?;
+        if self.has_effects {
+            Box::pin(self.writer.write_held(transaction)).await?;
+        }
+        Ok(())
     }
 
     /// The next line as a whole row.

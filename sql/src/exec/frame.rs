@@ -14,6 +14,8 @@ pub struct Frame<'a> {
     pub arguments: &'a [Slot],
     /// If memory runs out, the query starts again on the batch executor, which can spill.
     pub(super) can_restart: bool,
+    /// The bytes that a sort or a grouping may hold before it restarts. It hides [`Run::work_memory`].
+    pub(super) work_memory: usize,
 }
 
 impl Deref for Frame<'_> {
@@ -27,7 +29,7 @@ impl Deref for Frame<'_> {
 impl<'a> Frame<'a> {
     /// For a plan that is not correlated.
     pub fn new(run: &'a Run) -> Frame<'a> {
-        Frame { run, arguments: &[], can_restart: false }
+        Frame { run, arguments: &[], can_restart: false, work_memory: run.work_memory }
     }
 
     /// The scope of the plan's expressions.
@@ -39,7 +41,12 @@ impl<'a> Frame<'a> {
     where
         'a: 'b,
     {
-        Frame { run: self.run, arguments, can_restart: self.can_restart }
+        Frame { run: self.run, arguments, can_restart: self.can_restart, work_memory: self.work_memory }
+    }
+
+    /// For a stage whose input must not be read again. Only the session's memory limit applies.
+    pub(super) fn without_restart(&self) -> Frame<'a> {
+        Frame { can_restart: false, work_memory: usize::MAX >> 8, ..*self }
     }
 
     /// Its arguments with further ones.

@@ -1,4 +1,5 @@
-//! MERGE. The whole join is spooled, and its target rows are locked, before the first row changes.
+//! MERGE. The whole join is spooled, and its target rows are locked, before the first row changes. Only if
+//! the join may run a VOLATILE routine, each row changes as soon as it is read.
 //!
 //! If a concurrent transaction has updated or deleted one of those rows, the chosen action may be wrong. That is a
 //! serialization conflict, after which READ COMMITTED retries the statement with the locks that it has.
@@ -14,6 +15,7 @@ use super::{Reader, Run, SelectStream};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::{Error, SqlState};
 use crate::plan::merge::{MergePlan, RowAction};
+use crate::plan::routine_call::Calls as _;
 use crate::storage::{Placement, RowLock, Transaction};
 use crate::value::{Row, Value};
 
@@ -28,9 +30,10 @@ pub async fn merge(
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let table = &plan.target.table;
-    let width = table.columns.len();
+    let mut changes = Changes::new(plan.target.clone(), None, run).calling(plan);
+    let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
-    let action_of = |row: &Row| row[2 * width].as_i64().map_or(RowAction::Nothing, |at| plan.actions[at as usize]);
+    let action_of = |row: &Row| action_of(plan, row);
     let (mut spool, mut seen) = (Collected::default(), HashSet::new());
     let mut stream = SelectStream::new(&plan.rows, run)?;
     while let Some(rows) = stream.next(&plan.rows, run, transaction).await? {
@@ -42,10 +45,32 @@ pub async fn merge(
                 }
             }
             spool.push(row, run)?;
+            if is_row_by_row {
+                apply(plan, std::mem::take(&mut spool), &mut changes, transaction).await?;
+            }
         }
         yield_now().await;
     }
     drop((stream, seen));
+    apply(plan, spool, &mut changes, transaction).await?;
+    changes.finish(transaction, end).await
+}
+
+fn action_of(plan: &MergePlan, row: &Row) -> RowAction {
+    row[2 * plan.target.table.columns.len()].as_i64().map_or(RowAction::Nothing, |at| plan.actions[at as usize])
+}
+
+/// Locks the target rows of spooled join rows, and then carries out their actions.
+async fn apply(
+    plan: &MergePlan,
+    spool: Collected,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (table, run) = (&plan.target.table, changes.run);
+    let width = table.columns.len();
+    let key_of = |row: &Row| key_of_seen(table, row, row.last());
+    let action_of = |row: &Row| action_of(plan, row);
     let parts = spool.into_parts()?;
     for part in &parts {
         let mut rows = part.rows()?;
@@ -57,7 +82,6 @@ pub async fn merge(
             return Err(Error::retry("could not serialize access due to concurrent delete"));
         }
     }
-    let mut changes = Changes::new(plan.target.clone(), None, run);
     for part in parts {
         for mut row in part.rows()? {
             check_interrupt()?;
@@ -70,7 +94,7 @@ pub async fn merge(
         }
         yield_now().await;
     }
-    changes.finish(transaction, end).await
+    Ok(())
 }
 
 fn second_time() -> Error {

@@ -14,9 +14,11 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 
-use super::Meter;
+use super::{Meter, Run, evaluate};
 use crate::error::Error;
+use crate::plan::routine_call::Callee;
 use crate::storage::{Placement, RangeRows, RangeScan, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
+use crate::value::{Row, Value};
 
 /// The keys or ranges of one request to storage, at most.
 pub(super) const KEYS_AT_ONCE: usize = 1000;
@@ -122,6 +124,22 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Runs a call in the transaction.
+    pub(super) fn call<'f>(
+        &'f mut self,
+        callee: &'f Arc<Callee>,
+        arguments: Row,
+        run: &'f Run,
+    ) -> BoxFuture<'f, Result<Value, Error>> {
+        match self {
+            Reader::Direct(transaction) => evaluate::call(callee, arguments, run, &mut **transaction),
+            Reader::Batched(batcher) => {
+                Box::pin(batcher.ask(move |queue, reply| queue.calls.push((callee.clone(), arguments, reply))))
+            }
+            Reader::Metered(inner, _) => inner.call(callee, arguments, run),
+        }
+    }
+
     /// Only storage knows how many rows a pushed-down filter dropped, so the `meter` goes with the request.
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>, meter: Option<Meter>) -> Result<ScanPage, Error> {
         match (self, meter) {
@@ -158,6 +176,7 @@ struct Queue {
     gets: Vec<(Keys, ReadMode, Reply<Values>)>,
     ranges: Vec<(RangeScan, Reply<Vec<RangeRows>>)>,
     scans: Vec<ScanRequest>,
+    calls: Vec<(Arc<Callee>, Row, Reply<Value>)>,
 }
 
 /// Collects the reads of concurrent runs.
@@ -192,6 +211,7 @@ impl Batcher {
     pub(super) async fn drive<T>(
         &self,
         runs: impl Future<Output = Result<T, Error>>,
+        run: &Run,
         reader: &mut Reader<'_>,
     ) -> Result<T, Error> {
         let mut runs = pin!(runs);
@@ -205,7 +225,10 @@ impl Batcher {
                     }
                     if !signal.woken.swap(false, Ordering::Relaxed) {
                         let queue = self.queue();
-                        let is_idle = queue.gets.is_empty() && queue.ranges.is_empty() && queue.scans.is_empty();
+                        let is_idle = queue.gets.is_empty()
+                            && queue.ranges.is_empty()
+                            && queue.scans.is_empty()
+                            && queue.calls.is_empty();
                         return if is_idle { Poll::Pending } else { Poll::Ready(None) };
                     }
                 }
@@ -213,13 +236,21 @@ impl Batcher {
             });
             match finished.await {
                 Some(result) => return result,
-                None => self.flush(reader).await?,
+                None => self.flush(run, reader).await?,
             }
         }
     }
 
     /// A run may have been dropped meanwhile, so a reply that nobody receives is no error.
-    async fn flush(&self, reader: &mut Reader<'_>) -> Result<(), Error> {
+    async fn flush(&self, run: &Run, reader: &mut Reader<'_>) -> Result<(), Error> {
+        let calls = std::mem::take(&mut self.queue().calls);
+        if !calls.is_empty() {
+            // The reads wait, so that those which follow the calls can join them.
+            for (callee, arguments, reply) in calls {
+                drop(reply.send(reader.call(&callee, arguments, run).await?));
+            }
+            return Ok(());
+        }
         let (mut gets, mut ranges) = {
             let mut queue = self.queue();
             (std::mem::take(&mut queue.gets), std::mem::take(&mut queue.ranges))

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::StatementContext;
+use super::evaluate::StoredEvaluator;
 use super::integrity::{Gone, Obligations, admit_kept, children, still_referenced, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::source::{KEYS_AT_ONCE, fetch};
@@ -15,7 +16,7 @@ use crate::cast::{Cast, CastContext, resolve_cast};
 use crate::catalog::Link;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::Action;
-use crate::plan::expression::{Expr, Scope};
+use crate::plan::expression::Expr;
 use crate::storage::{Placement, ReadMode, Transaction};
 use crate::value::{Row, Value};
 
@@ -128,7 +129,7 @@ impl<'c> Actions<'c> {
         }
         let settings = self.steps.iter().map(|step| step.settings(context)).collect::<Result<Vec<_>, _>>()?;
         let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Statement);
-        let mut unchanged = Vec::new();
+        let (mut unchanged, mut evaluator) = (Vec::new(), StoredEvaluator::default());
         self.children.sort_by(|a, b| a.key.cmp(&b.key));
         let rows: Vec<&[Child]> = self.children.chunk_by(|a, b| a.key == b.key).collect();
         for chunk in rows.chunks(KEYS_AT_ONCE) {
@@ -160,7 +161,7 @@ impl<'c> Actions<'c> {
                     for Setting { part, position, cast, default } in &settings[child.step] {
                         row[*position] = match (action, parent) {
                             (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
-                            (Action::SetDefault, _) => default.eval(&Scope::of(context), &[])?,
+                            (Action::SetDefault, _) => evaluator.value(default, &[], context, transaction).await?,
                             _ => Value::Null,
                         };
                     }

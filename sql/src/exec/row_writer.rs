@@ -13,11 +13,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::evaluate::StoredEvaluator;
 use super::integrity::Obligations;
 use super::row_limits;
 use super::source::{Found, KEYS_AT_ONCE};
 use super::{StatementContext, StatementEnd};
-use crate::catalog::{Index, Role, Table, show_values};
+use crate::catalog::{Check, Index, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Timing;
@@ -110,6 +111,7 @@ pub(super) struct RowWriter {
     vacated: Vec<(Placement, Bytes)>,
     obligations: Obligations,
     used: TableUse,
+    evaluator: StoredEvaluator,
 }
 
 impl RowWriter {
@@ -127,6 +129,7 @@ impl RowWriter {
             vacated: Vec::new(),
             obligations,
             used: TableUse::default(),
+            evaluator: StoredEvaluator::default(),
         }
     }
 
@@ -149,8 +152,10 @@ impl RowWriter {
             old.is_none_or(|old| is_whole(&old.row)) && new.as_deref().is_none_or(is_whole),
             "rows that change are whole"
         );
-        if let Some(new) = &mut new {
-            complete(&target, &Scope::of(context), new)?;
+        match &mut new {
+            Some(new) if target.calls_routines => Box::pin(self.complete(new, context, transaction)).await?,
+            Some(new) => complete(&target, &Scope::of(context), new)?,
+            None => {}
         }
         let new = new.as_deref();
         *match (old, new) {
@@ -203,6 +208,32 @@ impl RowWriter {
         if self.obligations.are_many() && self.moved.bytes == 0 {
             self.inserted.write(table, transaction).await?;
             Box::pin(self.obligations.thin_out(table.id, context, transaction)).await?;
+        }
+        Ok(())
+    }
+
+    /// As [`complete`], for checks that may call routines.
+    pub(super) async fn complete(
+        &mut self,
+        row: &mut [Value],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (target, scope) = (&*self.target, Scope::of(context));
+        generate(target, &scope, row)?;
+        for check in &target.domain_checks {
+            self.evaluator.value(check, row, context, transaction).await?;
+        }
+        check_not_null(&target.table, row)?;
+        for (check, condition) in target.table.checks.iter().zip(&target.checks) {
+            let holds = if condition.calls_routine() {
+                self.evaluator.value(condition, row, context, transaction).await?
+            } else {
+                check.semantics.or_on_invalid_regex(|| condition.eval(&scope, row))?
+            };
+            if holds == Value::Bool(false) {
+                return Err(violation(&target.table, check, row));
+            }
         }
         Ok(())
     }
@@ -295,8 +326,8 @@ impl RowWriter {
         self.moved.bytes
     }
 
-    /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
-    pub(super) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<Obligations, Error> {
+    /// Writes what was held back, so that a routine can see it.
+    pub(super) async fn write_held(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
         if !self.vacated.is_empty() {
             transaction.get(&std::mem::take(&mut self.vacated), ReadMode::Claim).await?;
         }
@@ -305,6 +336,12 @@ impl RowWriter {
                 held.write(&self.target.table, transaction).await?;
             }
         }
+        Ok(())
+    }
+
+    /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
+    pub(super) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<Obligations, Error> {
+        self.write_held(transaction).await?;
         Ok(std::mem::take(&mut self.obligations))
     }
 
@@ -391,36 +428,45 @@ fn new_row(
 
 /// Works out the generated columns of a whole row, and looks at what has to hold of it alone (23502, 23514).
 pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
-    let table = &target.table;
-    let grid = scope.context.grid_semantics();
-    row_limits::round_wide_numbers(row, grid);
-    for (position, expr) in &target.generated {
-        row[*position] = table.columns[*position].semantics.or_on_invalid_regex(|| expr.eval(scope, row))?;
-        row_limits::round_wide_numbers(&mut row[*position..=*position], grid);
-    }
+    generate(target, scope, row)?;
     target.domain_checks.iter().try_for_each(|check| check.value(scope, row).map(drop))?;
-    let failing = |error: Error| Err(error.with_detail(format!("Failing row contains ({}).", show_values(row))));
-    if let Some((column, _)) =
-        table.columns.iter().zip(&*row).find(|(column, value)| column.not_null && value.is_null())
-    {
-        let message = format!(
-            "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
-            column.name, table.name
-        );
-        return failing(
-            Error::new(SqlState::NOT_NULL_VIOLATION, message)
-                .with_table(&*table.schema.name, &table.name)
-                .with_column(&column.name),
-        );
-    }
-    for (check, condition) in table.checks.iter().zip(&target.checks) {
+    check_not_null(&target.table, row)?;
+    for (check, condition) in target.table.checks.iter().zip(&target.checks) {
         if check.semantics.or_on_invalid_regex(|| condition.value(scope, row)?.as_bool())? == Some(false) {
-            let message =
-                format!("new row for relation \"{}\" violates check constraint \"{}\"", table.name, check.name);
-            return failing(table.violation(SqlState::CHECK_VIOLATION, &check.name, message));
+            return Err(violation(&target.table, check, row));
         }
     }
     Ok(())
+}
+
+fn generate(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
+    let grid = scope.context.grid_semantics();
+    row_limits::round_wide_numbers(row, grid);
+    for (position, expr) in &target.generated {
+        row[*position] = target.table.columns[*position].semantics.or_on_invalid_regex(|| expr.eval(scope, row))?;
+        row_limits::round_wide_numbers(&mut row[*position..=*position], grid);
+    }
+    Ok(())
+}
+
+fn failing(error: Error, row: &[Value]) -> Error {
+    error.with_detail(format!("Failing row contains ({}).", show_values(row)))
+}
+
+fn check_not_null(table: &Table, row: &[Value]) -> Result<(), Error> {
+    let Some((column, _)) = table.columns.iter().zip(row).find(|(column, value)| column.not_null && value.is_null())
+    else {
+        return Ok(());
+    };
+    let message =
+        format!("null value in column \"{}\" of relation \"{}\" violates not-null constraint", column.name, table.name);
+    let error = Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&*table.schema.name, &table.name);
+    Err(failing(error.with_column(&column.name), row))
+}
+
+fn violation(table: &Table, check: &Check, row: &[Value]) -> Error {
+    let message = format!("new row for relation \"{}\" violates check constraint \"{}\"", table.name, check.name);
+    failing(table.violation(SqlState::CHECK_VIOLATION, &check.name, message), row)
 }
 
 /// What is stored under `key`.

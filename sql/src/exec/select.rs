@@ -16,6 +16,7 @@ use crate::plan::access::Access;
 use crate::plan::explain::Stage;
 use crate::plan::expression::Expr;
 use crate::plan::pushdown::conditions;
+use crate::plan::routine_call::Calls as _;
 use crate::plan::select::{SelectPlan, SortKey, Source};
 use crate::storage::Transaction;
 use crate::value::{Row, Value, row_memory};
@@ -344,6 +345,8 @@ impl SelectStream {
         run: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
+        let has_effects = run.context.catalog.has_routines() && plan.has_effects();
+        let run = &if has_effects { run.without_restart() } else { *run };
         let wanted = self.left.map(|_| self.wanted());
         if let Some(wanted) = wanted
             && let (SourceState::Table(reader), Source::Table(access)) = (&self.source, &plan.source)

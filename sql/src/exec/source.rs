@@ -17,6 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::plan::Body;
 use crate::plan::access::{Access, KeyValues, Path, RangePath};
+use crate::plan::expression::Expr;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::series::Series;
 use crate::plan::system_lookup::SystemLookup;
@@ -148,9 +149,21 @@ impl SourceState {
             (SourceState::OneRow(left), _) => Ok(std::mem::take(left).then(|| vec![Vec::new()])),
             (SourceState::Values(place), Source::Values(rows)) => {
                 let scope = run.scope();
-                let end = (*place + BATCH_ROWS).min(rows.len());
+                let mut end = (*place + BATCH_ROWS).min(rows.len());
                 if *place == end {
                     return Ok(None);
+                }
+                if run.context.catalog.has_routines() {
+                    // A row with calls is a batch of its own, and is evaluated only when it is needed.
+                    match rows[*place..end].iter().position(|row| row.iter().any(Expr::calls_routine)) {
+                        Some(0) => {
+                            *place += 1;
+                            let row = Box::pin(super::evaluate::all(&rows[*place - 1], &[], run, storage)).await?;
+                            return Ok(Some(vec![row]));
+                        }
+                        Some(plain) => end = *place + plain,
+                        None => {}
+                    }
                 }
                 let batch = rows[*place..end]
                     .iter()
@@ -212,7 +225,7 @@ fn deeper<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }
 
-fn polled_deeper<F: Future + Unpin>(mut input: F) -> impl Future<Output = F::Output> {
+pub(super) fn polled_deeper<F: Future + Unpin>(mut input: F) -> impl Future<Output = F::Output> {
     std::future::poll_fn(move |context| deeper(|| std::pin::Pin::new(&mut input).poll(context)))
 }
 
@@ -473,7 +486,7 @@ fn key_range(
         key::encode_value(&value, &mut prefix)?;
     }
     let whole = key::prefix_range(prefix.clone().into());
-    let bound = |expr: &crate::plan::expression::Expr| -> Result<Option<Vec<u8>>, Error> {
+    let bound = |expr: &Expr| -> Result<Option<Vec<u8>>, Error> {
         let value = expr.value(&scope, &[])?;
         if value.is_null() {
             return Ok(None);

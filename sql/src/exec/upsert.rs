@@ -11,10 +11,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::index_reader::rows_named;
 use super::operator::evaluate_for_row;
 use super::parts::is_self_modified;
-use super::row_writer::complete;
 use super::source::{Found, fetch};
-use super::write::{Changes, evaluate};
-use super::{Frame, Reader, Run};
+use super::write::Changes;
+use super::{Frame, Reader};
 use crate::catalog::Index;
 use crate::error::{Error, SqlState};
 use crate::plan::access::Access;
@@ -61,7 +60,7 @@ impl<'a> Upserter<'a> {
         let scope = changes.run.scope();
         let mut arbiters = Vec::with_capacity(rows.len());
         for row in &mut rows {
-            complete(self.target, &scope, row)?;
+            changes.complete(self.target, row, transaction).await?;
             arbiters.push(self.arbiters(&scope, row)?);
         }
         if changes.run.context.settings.isolation() != Isolation::Serializable {
@@ -84,11 +83,11 @@ impl<'a> Upserter<'a> {
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
                     let both: Row = old.row.iter().cloned().chain(row).collect();
-                    let Some(mut new) = self.updated(new_row, &both, changes.run, transaction).await? else { continue };
+                    let Some(mut new) = self.updated(new_row, &both, changes, transaction).await? else { continue };
                     if rows.len() > 0 {
                         outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
                     }
-                    complete(self.target, &scope, &mut new)?;
+                    changes.complete(self.target, &mut new, transaction).await?;
                     (Some(old), new)
                 }
             };
@@ -104,15 +103,18 @@ impl<'a> Upserter<'a> {
         &self,
         new_row: &[Expr],
         both: &Row,
-        run: &Run,
+        changes: &Changes<'_>,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Row>, Error> {
         if self.plan.computed.is_empty() {
-            let holds = self.plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&run.scope(), both))?;
-            return holds.then(|| evaluate(new_row, run, both)).transpose();
+            let filter = changes.evaluate(self.plan.filter.as_slice(), both, transaction).await?;
+            if filter.iter().any(|holds| *holds != Value::Bool(true)) {
+                return Ok(None);
+            }
+            return changes.evaluate(new_row, both, transaction).await.map(Some);
         }
         let ((filter, new_row), frame, storage) =
-            (self.plan.computed.split_at(1), &Frame::new(run), &mut Reader::Direct(transaction));
+            (self.plan.computed.split_at(1), &Frame::new(changes.run), &mut Reader::Direct(transaction));
         if evaluate_for_row(filter, both, frame, storage).await? != [Value::Bool(true)] {
             return Ok(None);
         }

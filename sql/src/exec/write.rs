@@ -1,24 +1,29 @@
 //! INSERT, UPDATE and DELETE: which rows change and into what. [`RowWriter`] changes them.
 //!
 //! A statement never reads what it has written itself. Rows that it has to know first for that are [`Collected`]; what it holds for RETURNING counts against `work_memory` (53200).
+//!
+//! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
+//! those writes. The statement's own reads are then isolated by its mark.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::collected::Collected;
 use super::locking::{key_of_seen, lock_seen};
+use super::parts::is_self_modified;
 use super::profile::Part;
 use super::pushdown::condition;
 use super::reader::RangeReader;
-use super::row_writer::{KeyCheck, RowWriter};
+use super::row_writer::{KeyCheck, RowWriter, complete};
 use super::select::keep;
 use super::source::{Found, KEYS_MAX, TableReader, lock};
 use super::upsert::Upserter;
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
-use crate::error::Error;
+use crate::error::{Error, SqlState};
 use crate::plan::explain::{CHANGE_SCAN, Stage};
 use crate::plan::expression::Expr;
+use crate::plan::routine_call::Calls;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::target::Target;
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
@@ -45,12 +50,81 @@ pub(super) struct Changes<'a> {
     written: Written,
     /// Bytes of RETURNING's rows.
     held: usize,
+    /// Whether the statement calls routines.
+    has_calls: bool,
+    /// Whether it may run a VOLATILE one.
+    has_effects: bool,
 }
 
 impl<'a> Changes<'a> {
     pub(super) fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
         let check = if run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
-        Changes { writer: RowWriter::new(target, check), returning, run, written: Written::default(), held: 0 }
+        Changes {
+            writer: RowWriter::new(target, check),
+            returning,
+            run,
+            written: Written::default(),
+            held: 0,
+            has_calls: false,
+            has_effects: false,
+        }
+    }
+
+    /// Prepares for the routines that `plan` calls.
+    pub(super) fn calling(mut self, plan: &impl Calls) -> Changes<'a> {
+        self.has_calls = self.run.context.catalog.has_routines() && plan.has_calls();
+        self.has_effects = self.has_calls && plan.has_effects();
+        self
+    }
+
+    /// Whether each row of the statement's query is written before the next is read.
+    pub(super) fn is_row_by_row(&self, transaction: &dyn Transaction) -> bool {
+        self.has_effects && transaction.read_mark().is_some()
+    }
+
+    /// Evaluates expressions of the statement over `row`.
+    pub(super) async fn evaluate(
+        &self,
+        exprs: &[Expr],
+        row: &[Value],
+        transaction: &mut dyn Transaction,
+    ) -> Result<Row, Error> {
+        if self.has_calls {
+            Box::pin(super::evaluate::values(exprs, row, self.run, transaction)).await
+        } else {
+            evaluate(exprs, self.run, row)
+        }
+    }
+
+    /// Computes the generated columns of a row and checks its constraints, without writing it.
+    pub(super) async fn complete(
+        &mut self,
+        target: &Target,
+        row: &mut [Value],
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if target.calls_routines {
+            Box::pin(self.writer.complete(row, &self.run.context, transaction)).await
+        } else {
+            complete(target, &self.run.scope(), row)
+        }
+    }
+
+    /// 27000 if a routine has changed the row since the statement read it.
+    pub(super) fn refuse_modified(
+        &self,
+        key: &bytes::Bytes,
+        is_update: bool,
+        transaction: &dyn Transaction,
+    ) -> Result<(), Error> {
+        if !self.has_effects || !is_self_modified(transaction, key)? {
+            return Ok(());
+        }
+        let verb = if is_update { "updated" } else { "deleted" };
+        let message =
+            format!("tuple to be {verb} was already modified by an operation triggered by the current command");
+        Err(Error::new(SqlState::new("27000"), message)
+            .with_hint("Change the row either in the statement or in the function that it calls."))
     }
 
     /// Whether there is a RETURNING clause.
@@ -66,11 +140,17 @@ impl<'a> Changes<'a> {
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
+        if let Some(old) = &old {
+            self.refuse_modified(&old.key, new.is_some(), transaction)?;
+        }
         self.writer.change(old.as_ref(), new.as_deref_mut(), &self.run.context, transaction).await?;
+        if self.has_effects {
+            Box::pin(self.writer.write_held(transaction)).await?;
+        }
         self.written.count += 1;
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {
             row.extend(beside);
-            let output = evaluate(&returning.output, self.run, &row)?;
+            let output = self.evaluate(&returning.output, &row, transaction).await?;
             // The rows of a CTE are bounded by the session's memory alone, so that a table can be moved.
             self.held += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
             self.written.rows.push(output);
@@ -92,6 +172,21 @@ impl<'a> Changes<'a> {
             self.make(None, Some(row), Row::new(), transaction).await?;
         }
         Ok(())
+    }
+
+    /// Inserts the whole rows that `whole` makes of the rows of a query.
+    async fn insert_filled(
+        &mut self,
+        whole: &[Expr],
+        rows: &[Row],
+        upserter: &mut Option<Box<Upserter<'_>>>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let mut filled = Vec::with_capacity(rows.len());
+        for row in rows {
+            filled.push(self.evaluate(whole, row, transaction).await?);
+        }
+        self.insert(filled, upserter, transaction).await
     }
 
     /// Completes the changes. A part of a statement leaves its constraint checks in `end`.
@@ -118,11 +213,17 @@ pub async fn insert(
     transaction: &mut dyn Transaction,
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
-    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
+    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
     // An upsert asks for many keys at once; else no more than one whole row is held.
-    let at_once = if upserter.is_some() { BATCH_ROWS } else { 1 };
+    let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
     match &plan.source {
+        InsertSource::Rows(rows) if changes.has_calls => {
+            for row in 0..rows.count() {
+                let whole = Vec::from_iter(rows.row(row).cloned());
+                Box::pin(changes.insert_filled(&whole, &[Row::new()], &mut upserter, transaction)).await?;
+            }
+        }
         InsertSource::Rows(rows) => {
             for first in (0..rows.count()).step_by(at_once) {
                 let batch = first..rows.count().min(first + at_once);
@@ -131,8 +232,9 @@ pub async fn insert(
             }
         }
         InsertSource::Query(query, whole) => {
-            let filled = |rows: &[Row]| rows.iter().map(|row| evaluate(whole, run, row)).collect::<Result<_, _>>();
-            let from_itself = plan.reads_itself && goes_on_reading(query, plan.target.table.id);
+            let from_itself = plan.reads_itself
+                && goes_on_reading(query, plan.target.table.id)
+                && !changes.is_row_by_row(transaction);
             let mut kept = Collected::default();
             let mut stream = SelectStream::new(query, run)?;
             while let Some(rows) = stream.next(query, run, transaction).await? {
@@ -140,7 +242,7 @@ pub async fn insert(
                     rows.into_iter().try_for_each(|row| kept.push(row, run))?;
                 } else {
                     for rows in rows.chunks(at_once) {
-                        changes.insert(filled(rows)?, &mut upserter, transaction).await?;
+                        changes.insert_filled(whole, rows, &mut upserter, transaction).await?;
                     }
                 }
                 yield_now().await;
@@ -148,7 +250,7 @@ pub async fn insert(
             for part in kept.into_parts()? {
                 for rows in part.rows()?.chunks(at_once) {
                     check_interrupt()?;
-                    changes.insert(filled(rows)?, &mut upserter, transaction).await?;
+                    changes.insert_filled(whole, rows, &mut upserter, transaction).await?;
                 }
             }
         }
@@ -177,7 +279,7 @@ pub async fn change(
     transaction: &mut dyn Transaction,
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
-    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
+    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     match &plan.found_by {
         Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,
@@ -251,19 +353,39 @@ async fn change_found(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
-    let width = table.columns.len();
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
     let (mut found, mut seen) = (Collected::default(), HashSet::new());
+    let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
         for row in rows {
-            if seen.insert(key_of(&row)?) {
-                found.push(row, run)?;
+            let key = key_of(&row)?;
+            if !seen.insert(key.clone()) {
+                continue;
+            }
+            // Locking would skip such a row.
+            changes.refuse_modified(&key, plan.is_update(), transaction)?;
+            found.push(row, run)?;
+            if is_row_by_row {
+                change_collected(plan, std::mem::take(&mut found), changes, transaction).await?;
             }
         }
         yield_now().await;
     }
     drop((stream, seen));
+    change_collected(plan, found, changes, transaction).await
+}
+
+/// Locks and changes rows of the query that finds them.
+async fn change_collected(
+    plan: &ChangePlan,
+    found: Collected,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (table, run) = (&plan.access.table, changes.run);
+    let width = table.columns.len();
+    let key_of = |row: &Row| key_of_seen(table, row, row.last());
     // All are locked before the first is changed, too: a foreign key's action may reach a later one.
     let (parts, mut are_there) = (found.into_parts()?, Vec::new());
     for part in &parts {
@@ -286,11 +408,7 @@ async fn change_found(
     Ok(())
 }
 
-pub(super) fn evaluate<'e>(
-    expressions: impl IntoIterator<Item = &'e Expr>,
-    run: &Run,
-    row: &[Value],
-) -> Result<Row, Error> {
+fn evaluate<'e>(expressions: impl IntoIterator<Item = &'e Expr>, run: &Run, row: &[Value]) -> Result<Row, Error> {
     let scope = run.scope();
     expressions.into_iter().map(|expr| expr.eval(&scope, row)).collect()
 }

@@ -6,12 +6,15 @@ pub(super) mod definition;
 mod overloads;
 mod polymorphism;
 mod signature;
+mod user_routines;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 pub(super) use overloads::NoMatch;
+pub use polymorphism::Bindings;
 pub use signature::{Declared, Parameter, Procedure, Pseudo};
+pub use user_routines::{Chosen, Overload, OverloadParameter, choose_routine, undefined_function};
 
 use self::definition::Implementation;
 use self::overloads::{Candidate, choose};

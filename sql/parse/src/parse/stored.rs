@@ -141,7 +141,7 @@ pub fn has_subquery(stored: &str) -> bool {
     parse_expression(stored).is_ok_and(|expr| ast::Visit::visit(&expr, &mut Finder).is_break())
 }
 
-/// With the string constant at a place of the text, from 1, replaced where `other` has one for it.
+/// With the string constant or the function name at a position of the text, from 1, replaced where `other` has one.
 pub fn with_constants(stored: &str, other: &dyn Fn(u32) -> Option<String>) -> String {
     let positions = Positions::new(stored);
     rewritten(stored, &mut |part| {
@@ -149,6 +149,10 @@ pub fn with_constants(stored: &str, other: &dyn Fn(u32) -> Option<String>) -> St
             && let Some(text) = positions.at(literal.span.start).and_then(other)
         {
             literal.value = ast::Value::SingleQuotedString(text);
+        } else if let ast::Expr::Function(call) = part
+            && let Some(name) = call.name.0.first().and_then(|first| other(positions.at(first.as_ident()?.span.start)?))
+        {
+            call.name = vec![ast::Ident::new(name)].into();
         }
     })
 }

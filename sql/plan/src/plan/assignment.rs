@@ -21,15 +21,7 @@ impl Binder<'_> {
         let before = self.prerequisites.len();
         let typed = self.expression(value)?;
         let assigned = self.assign_to(typed, target)?;
-        let differs = |first: &Prerequisite| match first {
-            Prerequisite::Scalar(plan)
-            | Prerequisite::List(plan, _)
-            | Prerequisite::Exists(plan)
-            | Prerequisite::Rows(plan) => plan.is_volatile(),
-            Prerequisite::Unused | Prerequisite::Part(_) | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => {
-                false
-            }
-        };
+        let differs = |first: &Prerequisite| first.query().is_some_and(|plan| plan.is_volatile());
         if is_volatile(&assigned) || self.prerequisites[before..].iter().any(differs) {
             return Err(Error::unsupported(
                 "a multiple-column assignment from a volatile subquery",

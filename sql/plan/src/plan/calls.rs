@@ -158,6 +158,8 @@ impl Binder<'_> {
                 }
                 resolved => resolved?,
             };
+        let is_exact = types.iter().zip(&function.arguments).all(|(given, wanted)| given.same_base(wanted));
+        self.rely_on_overloads(name, is_exact && procedure.is_some())?;
         self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
         let first = match sources.first() {
@@ -194,7 +196,13 @@ impl Binder<'_> {
     }
 
     fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
-        let name = self.function_name(&function.name)?;
+        let called = self.called_name(&function.name)?;
+        if !called.routines.is_empty()
+            && let Some(call) = self.routine_or_function(&called, function)?
+        {
+            return Ok(call);
+        }
+        let name = called.name;
         if let Some(over) = &function.over {
             return self.window(&name, function, over);
         }
@@ -431,6 +439,7 @@ impl Binder<'_> {
     }
 
     fn scalar_subquery(&mut self, query: &ast::Query) -> Result<Typed, Error> {
+        let start = self.subquery_start();
         let (plan, ty) = self.one_column(query)?;
         let expr = match plan.correlated() {
             Ok(mut plan) => {
@@ -439,7 +448,7 @@ impl Binder<'_> {
                     Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Scalar, plan, ty: ty.clone() }))
                 } else {
                     let columns = [Column::plain("?column?", ty.clone())].into();
-                    self.slot(Prerequisite::Scalar(Box::new(SelectPlan::of_node(plan, columns))))
+                    self.subquery_slot(Prerequisite::Scalar(Box::new(SelectPlan::of_node(plan, columns))), start)
                 };
                 if guards.is_empty() {
                     subquery
@@ -448,29 +457,31 @@ impl Binder<'_> {
                     Expr::Case { branches: vec![(Expr::And(guards), subquery)], otherwise }
                 }
             }
-            Err(plan) => self.slot(Prerequisite::Scalar(plan)),
+            Err(plan) => self.subquery_slot(Prerequisite::Scalar(plan), start),
         };
         Ok(Typed::new(expr, ty))
     }
 
     /// A subquery whose column becomes an array, and the type of its elements.
     pub(super) fn list_subquery(&mut self, query: &ast::Query) -> Result<(Expr, Type), Error> {
+        let start = self.subquery_start();
         let (plan, element) = self.one_column(query)?;
         let expr = match plan.correlated() {
             Ok(plan) => {
                 let ty = Type::Array(Box::new(element.clone()));
                 Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Array(element.clone()), plan, ty }))
             }
-            Err(plan) => self.slot(Prerequisite::List(plan, element.clone())),
+            Err(plan) => self.subquery_slot(Prerequisite::List(plan, element.clone()), start),
         };
         Ok((expr, element))
     }
 
     fn exists(&mut self, query: &ast::Query, negated: bool) -> Result<Typed, Error> {
+        let start = self.subquery_start();
         let plan = self.subquery(query)?;
         let exists = match plan.correlated() {
             Ok(plan) => Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Exists, plan, ty: Type::Bool })),
-            Err(plan) => self.slot(Prerequisite::Exists(plan)),
+            Err(plan) => self.subquery_slot(Prerequisite::Exists(plan), start),
         };
         Ok(Typed::new(if negated { Expr::Not(Box::new(exists)) } else { exists }, Type::Bool))
     }
@@ -514,6 +525,7 @@ impl Binder<'_> {
             Some(items) => self.row_values(&items)?,
             None => vec![self.expression(operand)?],
         };
+        let start = self.subquery_start();
         let plan = self.subquery(query)?;
         if plan.columns.len() != operands.len() {
             let how = if plan.columns.len() < operands.len() { "few" } else { "many" };
@@ -523,7 +535,7 @@ impl Binder<'_> {
         let plan = match (plan.correlated(), &operands[..], &types[..]) {
             (Ok(plan), ..) => plan,
             (Err(plan), [operand], [element]) => {
-                let slot = self.slot(Prerequisite::List(plan, element.clone()));
+                let slot = self.subquery_slot(Prerequisite::List(plan, element.clone()), start);
                 let list = Typed::new(slot, Type::Array(Box::new(element.clone())));
                 return self.quantified_over(BinaryOp::Equal, operand.clone(), list, false, negated);
             }

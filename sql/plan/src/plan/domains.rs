@@ -10,8 +10,9 @@ use std::sync::Arc;
 use super::binder::{Binder, Typed};
 use super::expression::{Expr, Scope};
 use super::name_scope::Clause;
+use super::routine_call::Callee;
 use crate::cancel::check_interrupt;
-use crate::catalog::{Object, Table};
+use crate::catalog::{Object, Routine, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{Validator, Volatility, domain_check, domain_type_of, domain_violation};
@@ -34,7 +35,7 @@ impl Declaration {
         domain.map_or(Declaration::Plain, Declaration::Domain)
     }
 
-    fn domain(self) -> Option<u32> {
+    pub(super) fn domain(self) -> Option<u32> {
         if let Declaration::Domain(id) = self { Some(id) } else { None }
     }
 }
@@ -46,6 +47,8 @@ struct Domain {
     /// Names and conditions, in the order in which they are checked.
     checks: Vec<(String, Expr)>,
     volatility: Volatility,
+    /// The routines that the checks call.
+    routines: Vec<Arc<Routine>>,
 }
 
 /// Plans are compared by their debug form, in which a domain may occur thousands of times.
@@ -89,11 +92,39 @@ impl Constraints {
 
     /// An expression that gives `value`, or fails if that violates a constraint.
     fn enforced(self, value: Expr, ty: &Type) -> Expr {
+        self.enforced_on(value, ty, false)
+    }
+
+    /// `is_set`: `value` is an array of the values to check.
+    fn enforced_on(self, value: Expr, ty: &Type, is_set: bool) -> Expr {
         if self.is_empty() {
             return value;
         }
-        let volatility = self.volatility();
-        Expr::Function(Box::new(domain_check(ty.clone(), volatility, Arc::new(self))), vec![value])
+        let (volatility, calls_routines) = (self.volatility(), self.calls_routines());
+        let check = DomainCheck { constraints: Arc::new(self), is_set };
+        if calls_routines {
+            return Callee::Domain(check).over(vec![value]);
+        }
+        Expr::Function(Box::new(domain_check(ty.clone(), volatility, Arc::new(check))), vec![value])
+    }
+
+    fn calls_routines(&self) -> bool {
+        self.domain.as_ref().is_some_and(|domain| !domain.routines.is_empty())
+            || self.fields.iter().any(|(_, field)| field.calls_routines())
+    }
+
+    /// Lists what `validate` would check, in the same order.
+    fn list<'a>(&'a self, value: &'a Value, conditions: &mut Vec<DomainCondition<'a>>) {
+        let records = if let Value::Array(array) = value { array.values() } else { std::slice::from_ref(value) };
+        for record in records.iter().filter_map(|it| if let Value::Record(record) = it { Some(record) } else { None }) {
+            for (position, field) in &self.fields {
+                field.list(record.values().get(*position).unwrap_or(&Value::Null), conditions);
+            }
+        }
+        if let Some(domain) = &self.domain {
+            let checks = domain.not_null.then_some(None).into_iter().chain(domain.checks.iter().map(Some));
+            conditions.extend(checks.map(|check| DomainCondition { domain: domain.id, check, value }));
+        }
     }
 }
 
@@ -113,14 +144,47 @@ impl Validator for Constraints {
     }
 }
 
-/// Applies constraints to each row of a set.
-#[derive(Debug)]
-struct EachRow(Constraints);
+/// Applies constraints to a value, or to each row of a set.
+#[derive(Clone, Debug)]
+pub struct DomainCheck {
+    constraints: Arc<Constraints>,
+    is_set: bool,
+}
 
-impl Validator for EachRow {
-    fn validate(&self, context: &dyn EvalContext, set: &Value) -> Result<(), Error> {
-        let Value::Array(rows) = set else { return Ok(()) };
-        rows.values().iter().try_for_each(|row| check_interrupt().and_then(|()| self.0.validate(context, row)))
+/// One constraint of a domain, and the value that must satisfy it.
+pub struct DomainCondition<'a> {
+    /// The id of the domain.
+    pub domain: u32,
+    /// The name of a check, and its condition over a row that has only the value. `None` for NOT NULL.
+    pub check: Option<&'a (String, Expr)>,
+    pub value: &'a Value,
+}
+
+impl DomainCheck {
+    pub(super) fn volatility(&self) -> Volatility {
+        self.constraints.volatility()
+    }
+
+    fn rows<'a>(&self, value: &'a Value) -> &'a [Value] {
+        match value {
+            _ if !self.is_set => std::slice::from_ref(value),
+            Value::Array(rows) => rows.values(),
+            _ => &[],
+        }
+    }
+
+    /// The constraints to check for `value`, in order.
+    pub fn conditions<'a>(&'a self, value: &'a Value) -> Vec<DomainCondition<'a>> {
+        let mut conditions = Vec::new();
+        self.rows(value).iter().for_each(|row| self.constraints.list(row, &mut conditions));
+        conditions
+    }
+}
+
+impl Validator for DomainCheck {
+    fn validate(&self, context: &dyn EvalContext, value: &Value) -> Result<(), Error> {
+        let mut rows = self.rows(value).iter();
+        rows.try_for_each(|row| check_interrupt().and_then(|()| self.constraints.validate(context, row)))
     }
 }
 
@@ -142,7 +206,7 @@ impl Binder<'_> {
         if chain.is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {id} does not exist")));
         }
-        let (mut checks, mut volatility) = (Vec::new(), Volatility::Immutable);
+        let (mut checks, mut volatility, mut routines) = (Vec::new(), Volatility::Immutable, Vec::new());
         for domain in chain.iter().rev() {
             for check in &domain.shape.checks {
                 let condition = self.domain_condition(&domain.shape, &check.expression)?;
@@ -151,11 +215,18 @@ impl Binder<'_> {
                 } else if !condition.is_immutable() {
                     volatility = volatility.max(Volatility::Stable);
                 }
+                condition.walk(&mut |part| {
+                    if let Expr::Call(callee, _) = part
+                        && let Callee::Routine(call) = &**callee
+                    {
+                        routines.push(call.routine.clone());
+                    }
+                });
                 checks.push((check.name.clone(), condition));
             }
         }
         let not_null = chain.iter().any(|domain| domain.shape.columns[0].not_null);
-        let domain = Arc::new(Domain { id, not_null, checks, volatility });
+        let domain = Arc::new(Domain { id, not_null, checks, volatility, routines });
         bound.insert(id, domain.clone());
         Ok(domain)
     }
@@ -190,13 +261,33 @@ impl Binder<'_> {
         let (catalog, mut bound) = (self.catalog, Bound::new());
         let constraints = bind(self, &mut bound)?;
         self.rely_on_rows(bound.keys().flat_map(|id| catalog.domain_chain(*id)).map(|domain| domain.shape.id));
+        self.routines.extend(bound.values().flat_map(|domain| &domain.routines).cloned());
         Ok(constraints)
     }
 
     /// An expression that gives `value`, which has the domain's base type, or fails if that violates a constraint.
-    pub(super) fn checked_by_domain(&self, value: Expr, ty: &Type, id: u32) -> Result<Expr, Error> {
-        let domain = Some(self.bind_domain(id, &mut Bound::new())?);
-        Ok(Constraints { domain, ..Constraints::default() }.enforced(value, ty))
+    pub(super) fn checked_by_domain(&mut self, value: Expr, ty: &Type, id: u32) -> Result<Expr, Error> {
+        let constraints = self.relied_constraints(|binder, bound| {
+            Ok(Constraints { domain: Some(binder.bind_domain(id, bound)?), ..Constraints::default() })
+        })?;
+        Ok(constraints.enforced(value, ty))
+    }
+
+    /// Checks the result of a routine against its domain, and against the domains of its output parameters.
+    pub(super) fn with_checked_result(
+        &mut self,
+        value: Expr,
+        (ty, domain): (&Type, Option<u32>),
+        outputs: &[Option<u32>],
+        is_set: bool,
+    ) -> Result<Expr, Error> {
+        let constraints = self.relied_constraints(|binder, bound| match ty.fields().filter(|_| outputs.len() > 1) {
+            Some(fields) => {
+                binder.constraints_of_fields(fields.iter().map(|it| &it.ty).zip(outputs.iter().copied()), bound)
+            }
+            None => binder.constraints(ty, domain, bound),
+        })?;
+        Ok(constraints.enforced_on(value, &if is_set { ty.clone().array() } else { ty.clone() }, is_set))
     }
 
     /// Checks the fields of a new record, or of the records in a new array, against their domains.
@@ -248,11 +339,7 @@ impl Binder<'_> {
         if !returns_set {
             return Ok(Typed { declaration, ..Typed::new(constraints.enforced(call.expr, &call.ty), call.ty) });
         }
-        if constraints.is_empty() {
-            return Ok(call);
-        }
-        let check = domain_check(call.ty.clone(), constraints.volatility(), Arc::new(EachRow(constraints)));
-        Ok(Typed::new(Expr::Function(Box::new(check), vec![call.expr]), call.ty))
+        Ok(Typed::new(constraints.enforced_on(call.expr, &call.ty, true), call.ty))
     }
 
     fn is_base_of_domain(&self, ty: &Type) -> bool {

@@ -5,15 +5,16 @@
 //! the value side's; here are only the forms that don't evaluate all their arguments.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::relational::Subquery;
+use super::routine_call::Callee;
 use super::series::SeriesPlan;
 use crate::cancel::check_interrupt;
 use crate::cast::Cast;
 use crate::context::EvalContext;
 use crate::error::Error;
-use crate::functions::{BinaryFn, BinaryOp, FunctionSig, UnaryFn, logic};
+use crate::functions::{BinaryFn, BinaryOp, FunctionSig, UnaryFn, Volatility, logic};
 use crate::types::Type;
 use crate::value::{Array, Row, Value};
 
@@ -56,6 +57,12 @@ pub enum Slot {
     Rows(Arc<Vec<Row>>),
     /// An error of the statement's data: only what reads the slot fails with it, for a CASE need not come to it.
     Failed(Error),
+    /// Filled when a [`Callee::Subquery`] is first evaluated.
+    Lazy(Arc<OnceLock<Slot>>),
+}
+
+fn filled(cell: &OnceLock<Slot>) -> Result<&Slot, Error> {
+    cell.get().ok_or_else(|| Error::internal("a lazy slot was read before it was filled"))
 }
 
 impl Slot {
@@ -64,6 +71,7 @@ impl Slot {
         match self {
             Slot::Value(value) => Ok(value),
             Slot::Failed(error) => Err(error.clone()),
+            Slot::Lazy(cell) => filled(cell)?.value(),
             Slot::Rows(_) => Err(Error::internal("a slot holds rows where a value was expected")),
         }
     }
@@ -76,6 +84,7 @@ impl Slot {
         match self {
             Slot::Rows(rows) => Ok(rows.clone()),
             Slot::Failed(error) => Err(error.clone()),
+            Slot::Lazy(cell) => filled(cell)?.rows(),
             Slot::Value(_) => Err(Error::internal("a slot holds a value where rows were expected")),
         }
     }
@@ -119,6 +128,8 @@ pub enum Expr {
     Binary(Box<(BinaryFn, Expr, Expr)>),
     /// A function.
     Function(Box<FunctionSig>, Vec<Expr>),
+    /// A call that needs the transaction. [`Expr::value`] runs it without access to tables.
+    Call(Arc<Callee>, Vec<Expr>),
     /// A conversion.
     Cast(Box<(Cast, Expr)>),
     /// AND of all.
@@ -300,6 +311,7 @@ impl Expr {
                 check_interrupt()?;
                 function.call(scope.context, &arguments)?
             }
+            Expr::Call(callee, arguments) => callee.call_without_tables(scope, arguments, row)?,
             Expr::Cast(cast) => {
                 let operand = cast.1.eval(scope, row)?;
                 if !matches!((&operand, &cast.0.to), (Value::Array(_), Type::Array(_))) {
@@ -431,6 +443,7 @@ impl Expr {
             }
             Expr::Cast(cast) => cast.1.walk(visit),
             Expr::Function(_, operands)
+            | Expr::Call(_, operands)
             | Expr::And(operands)
             | Expr::Or(operands)
             | Expr::Coalesce(operands)
@@ -505,6 +518,7 @@ impl Expr {
             }
             Expr::Cast(cast) => cast.1.rewrite(replace),
             Expr::Function(_, operands)
+            | Expr::Call(_, operands)
             | Expr::And(operands)
             | Expr::Or(operands)
             | Expr::Coalesce(operands)
@@ -571,7 +585,9 @@ impl Expr {
     /// Whether it depends on values that exist only while the statement runs.
     pub fn needs_execution(&self) -> bool {
         let mut found = false;
-        self.walk(&mut |expr| found |= matches!(expr, Expr::Parameter(_) | Expr::Slot(_) | Expr::Argument(_)));
+        self.walk(&mut |expr| {
+            found |= matches!(expr, Expr::Parameter(_) | Expr::Slot(_) | Expr::Argument(_) | Expr::Call(..))
+        });
         found
     }
 
@@ -579,7 +595,11 @@ impl Expr {
     pub fn is_volatile(&self) -> bool {
         let mut found = false;
         self.walk(&mut |expr| {
-            found |= matches!(expr, Expr::Function(function, _) if function.volatility == crate::functions::Volatility::Volatile);
+            found |= match expr {
+                Expr::Function(function, _) => function.volatility == Volatility::Volatile,
+                Expr::Call(callee, _) => callee.volatility() == Volatility::Volatile,
+                _ => false,
+            };
         });
         found
     }
@@ -587,11 +607,19 @@ impl Expr {
 
 impl Comparison {
     fn holds(&self, scope: &Scope<'_>, row: &[Value], operand: &Value) -> Result<Option<bool>, Error> {
-        let value = self.value.value(scope, row)?;
+        self.compare(scope.context, operand, &*self.value.value(scope, row)?)
+    }
+
+    /// Compares `operand` with the evaluated right side.
+    ///
+    /// # Errors
+    /// Those of the cast and the operator.
+    #[inline]
+    pub fn compare(&self, context: &dyn EvalContext, operand: &Value, value: &Value) -> Result<Option<bool>, Error> {
         check_before(operand)?;
         match &self.cast {
-            None => self.op.call(scope.context, operand, &value)?.as_bool(),
-            Some(cast) => self.op.call(scope.context, &cast.apply(scope.context, operand.clone())?, &value)?.as_bool(),
+            None => self.op.call(context, operand, value)?.as_bool(),
+            Some(cast) => self.op.call(context, &cast.apply(context, operand.clone())?, value)?.as_bool(),
         }
     }
 }

@@ -47,6 +47,8 @@ pub enum Clause {
     Policy,
     /// The arguments of EXECUTE.
     Execute,
+    /// The arguments of CALL.
+    Call,
     /// The moment of AS OF SYSTEM TIME.
     AsOf,
     /// Inside the call of an aggregate.
@@ -99,6 +101,7 @@ impl Clause {
             Clause::TriggerCondition => "trigger WHEN conditions",
             Clause::Policy => "policy expressions",
             Clause::Execute => "EXECUTE parameters",
+            Clause::Call => "CALL arguments",
             Clause::Aggregate => "calls of aggregates",
             Clause::Window => "calls of window functions",
         }

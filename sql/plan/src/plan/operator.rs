@@ -54,6 +54,8 @@ pub struct Correlated {
     pub arguments: Vec<(usize, usize)>,
     /// Outer rows with equal arguments may share one result.
     pub is_repeatable: bool,
+    /// It may run a VOLATILE routine, so it runs for one outer row at a time.
+    pub is_sequential: bool,
 }
 
 /// A lookup join or LATERAL. The join condition is part of the inner plan. It keeps the order of the outer rows.
@@ -80,18 +82,21 @@ pub struct HashJoin {
     pub join_type: JoinType,
 }
 
-/// Appends the values of expressions that contain subqueries to each row.
+/// Appends the values of expressions that contain subqueries or routine calls to each row.
 #[derive(Clone, Debug)]
 pub struct Subplans {
     pub input: SelectPlan,
     pub values: Vec<Computed>,
     /// As [`NestedLoop::is_lazy`].
     pub is_lazy: bool,
+    /// It may run a VOLATILE routine, so it finishes each row before it reads the next.
+    pub is_sequential: bool,
 }
 
 /// An expression that may read storage. The conditional forms run a subplan only for the rows that reach it.
 #[derive(Clone, Debug)]
 pub enum Computed {
+    /// An expression without subqueries. It may call routines.
     Plain(Expr),
     Subplan(Box<Subplan>),
     /// An expression over the row followed by the values of `inputs`.

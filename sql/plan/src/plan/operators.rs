@@ -35,7 +35,9 @@ impl Binder<'_> {
                 }
                 _ => self.column(std::slice::from_ref(ident)),
             },
-            ast::Expr::CompoundIdentifier(parts) => self.column(parts),
+            ast::Expr::CompoundIdentifier(parts) => {
+                self.column(parts).or_else(|error| self.row_attribute(parts, error))
+            }
             ast::Expr::Value(value) => {
                 let literal = self.literal(&value.value)?;
                 Ok(Typed { at: self.place_of_expr(expr), ..literal })

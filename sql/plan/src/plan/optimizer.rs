@@ -9,6 +9,7 @@
 //! Statistics influence only the choice between plans that return the same rows.
 
 mod batches;
+mod calls;
 mod join_graph;
 mod join_order;
 mod logical;
@@ -82,14 +83,20 @@ impl<'b, 'a> Optimizer<'b, 'a> {
     /// Replaces every bound query of a statement with its physical plan.
     pub(super) fn statement(&mut self, body: &mut Body) -> Result<(), Error> {
         let mut prerequisites = std::mem::take(&mut self.binder.prerequisites);
-        for prerequisite in &mut prerequisites {
+        for mut prerequisite in &mut prerequisites {
+            while let Prerequisite::Calling(calling) = prerequisite {
+                prerequisite = &mut calling.prerequisite;
+            }
             match prerequisite {
                 Prerequisite::Exists(plan) => self.query(plan, Some(1.0))?,
                 Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Rows(plan) => {
                     self.query(plan, None)?;
                 }
                 Prerequisite::Part(part) => self.body(&mut part.body)?,
-                Prerequisite::Unused | Prerequisite::TxidCurrent | Prerequisite::TxidStatus(_) => {}
+                Prerequisite::Unused
+                | Prerequisite::Calling(_)
+                | Prerequisite::TxidCurrent
+                | Prerequisite::TxidStatus(_) => {}
             }
         }
         self.binder.prerequisites = prerequisites;
@@ -118,7 +125,8 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
     /// Optimizes an uncorrelated query of which `goal` rows are expected to be read.
     fn query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<(), Error> {
-        if is_simple(plan) {
+        let locks = matches!(&plan.source, Source::Table(access) if access.lock.is_some());
+        if is_simple(plan) && (locks || !self.stages_call(plan)) {
             return self.simple_query(plan, goal);
         }
         let executor = *self.executor.get_or_insert_with(|| Executor::of(self.binder.context));
@@ -152,6 +160,9 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
     /// Chooses the access path of a query whose stages stay as they are.
     fn simple_query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<(), Error> {
+        if self.stages_call(plan) {
+            calls::lock_after_calls(plan);
+        }
         let goal = limit_goal(plan.limit.as_ref(), plan.offset.as_ref(), goal);
         let is_plain = plan.grouping.is_none() && !plan.distinct;
         let source = match &mut plan.source {

@@ -159,6 +159,7 @@ impl Maker<'_, '_> {
         }
         if !expr.uses_columns()
             && !expr.is_volatile()
+            && !expr.calls_routine()
             && let Some(value) = (self.fixed)(expr)
         {
             return Some(Form::Constant(value));
@@ -227,6 +228,7 @@ impl Maker<'_, '_> {
             | Expr::Element(_)
             | Expr::Grouping(_)
             | Expr::Series(_)
+            | Expr::Call(..)
             | Expr::Outer { .. }
             | Expr::Subquery(_) => return None,
         })

@@ -213,6 +213,9 @@ impl Binder<'_> {
             let declaration = declared.map_or(Declaration::Unknown, |(_, domain)| Declaration::of(domain));
             return Ok(Typed { declaration, ..self.collated_field(&value, index) });
         }
+        if let Some(call) = self.attribute_call(name, value.clone())? {
+            return Ok(call);
+        }
         let ty = value.ty.plain_name();
         let error = match &value.ty {
             Type::Record(_) => Error::new(

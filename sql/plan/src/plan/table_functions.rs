@@ -13,11 +13,13 @@ use super::joins::rows;
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
 use super::relational::Node;
+use super::routine_lookup::{FunctionName, Resolution};
 use super::select::{Source, same};
 use super::series::SeriesPlan;
 use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, is_aggregate, overloads, resolve_binary};
+use crate::parse::ddl::RoutineKind;
 use crate::parse::fold;
 use crate::types::{Field, Type};
 use crate::value::Value;
@@ -33,19 +35,22 @@ pub(super) fn is_set_returning(name: &str) -> bool {
     matches!(name, "generate_series" | "unnest") || overloads(name).iter().any(|procedure| procedure.returns_set)
 }
 
-/// Gives a function that returns plain `record` the columns that the query defines for it.
-fn define_columns(set: &mut Set, fields: Vec<Field>) -> Result<(), Error> {
+/// 42601 unless a function with this result takes a column definition list.
+fn admit_definitions(result: &Type) -> Result<(), Error> {
     let refused = |message: &str| Err(Error::syntax(message));
-    match &set.element {
-        Type::Record(None) => {}
-        Type::Record(Some(_)) => {
-            return refused("a column definition list is redundant for a function with OUT parameters");
-        }
+    match result {
+        Type::Record(None) => Ok(()),
+        Type::Record(Some(_)) => refused("a column definition list is redundant for a function with OUT parameters"),
         ty if ty.is_record() => {
-            return refused("a column definition list is redundant for a function returning a named composite type");
+            refused("a column definition list is redundant for a function returning a named composite type")
         }
-        _ => return refused("a column definition list is only allowed for functions returning \"record\""),
+        _ => refused("a column definition list is only allowed for functions returning \"record\""),
     }
+}
+
+/// Gives a built-in function that returns plain `record` the columns that the query defines for it.
+fn define_columns(set: &mut Set, fields: Vec<Field>) -> Result<(), Error> {
+    admit_definitions(&set.element)?;
     let ty = Type::record(fields);
     match &mut set.array {
         Expr::Function(function, _) if is_set_returning(&function.name) => function.result = ty.clone().array(),
@@ -70,12 +75,13 @@ impl Binder<'_> {
     /// A function in FROM, and whether its result is a scalar. Its arguments may refer to the relations on its left.
     pub(super) fn function_source(
         &mut self,
-        name: &str,
+        called: &FunctionName,
         arguments: &[FunctionArg],
         alias: Option<&ast::TableAlias>,
         with_ordinality: bool,
     ) -> Result<(Source, Relation, bool), Error> {
         self.level = Level::new(None, Clause::From);
+        let name = called.name.as_str();
         let arguments = self.arguments(arguments)?;
         if !self.level.sets.is_empty() {
             let message = "set-returning functions must appear at top level of FROM";
@@ -89,11 +95,32 @@ impl Binder<'_> {
             _ => vec![arguments],
         };
         let collations = Vec::from_iter(calls.iter().map(|call| Collation::of_all(&call.values)));
-        let mut sets = calls.into_iter().map(|call| self.function_rows(name, call)).collect::<Result<Vec<_>, _>>()?;
+        let mut out_column = overloads(name).iter().find_map(|it| it.columns.first()?.name).map(str::to_owned);
         let definitions = alias.map_or(&[][..], |alias| &alias.columns);
-        if let ([set], true) = (&mut sets[..], definitions.iter().any(|column| column.data_type.is_some())) {
-            let columns = self.column_definitions(definitions)?;
-            define_columns(set, columns.iter().map(|(field, _)| field.clone()).collect())?;
+        let has_types = calls.len() == 1 && definitions.iter().any(|column| column.data_type.is_some());
+        let columns = has_types.then(|| self.column_definitions(definitions)).transpose()?;
+        let defined = columns.as_ref().map(|columns| Vec::from_iter(columns.iter().map(|(field, _)| field.clone())));
+        let mut sets = Vec::with_capacity(calls.len());
+        for arguments in calls {
+            sets.push(match self.resolve_routine(called, arguments, RoutineKind::Function)? {
+                Resolution::BuiltIn(arguments) => {
+                    let mut set = self.function_rows(name, arguments)?;
+                    defined.clone().map_or(Ok(()), |fields| define_columns(&mut set, fields))?;
+                    set
+                }
+                Resolution::Routine(mut bound) => {
+                    if let Some(fields) = defined.clone() {
+                        admit_definitions(&bound.call.result_type)?;
+                        bound.call = bound.call.returning(Type::record(fields));
+                    }
+                    out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
+                    let returns_set = bound.call.routine.returns_set;
+                    let Typed { expr, ty, .. } = self.routine_result(bound)?;
+                    Set { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
+                }
+            });
+        }
+        if let ([set], Some(columns)) = (&mut sets[..], columns) {
             let declared = columns.iter().map(|(field, domain)| (&field.ty, *domain));
             set.array = self.with_checked_columns(set.array.clone(), &set.element, declared)?;
         }
@@ -101,17 +128,27 @@ impl Binder<'_> {
             return Err(Error::syntax("a column definition list is required for functions returning \"record\""));
         }
         let alias_name = alias.map(|alias| fold(&alias.name)).filter(|name| !name.is_empty());
-        let out_column = overloads(name).iter().find_map(|procedure| procedure.columns.first()?.name);
-        let scalar_name = out_column.or(alias_name.as_deref().filter(|_| sets.len() == 1)).unwrap_or(name).to_owned();
+        let scalar_name =
+            out_column.as_deref().or(alias_name.as_deref().filter(|_| sets.len() == 1)).unwrap_or(name).to_owned();
         let is_scalar = matches!(&sets[..], [set] if !set.element.is_record()) && !with_ordinality;
         let mut names = vec![scalar_name; sets.len()];
+        let mut input = Node::Rows(Box::new(rows(Source::OneRow, Vec::new(), Vec::new())));
         if with_ordinality {
+            // Counting the rows must not call a routine again.
+            if sets.iter().any(|set| set.array.calls_routine()) {
+                let computed = |(place, set): (usize, &mut Set)| {
+                    (std::mem::replace(&mut set.array, Expr::Column(place)), set.element.clone().array())
+                };
+                input = Node::Project {
+                    input: Box::new(input),
+                    output: sets.iter_mut().enumerate().map(computed).collect(),
+                };
+            }
             let array = self.ordinality(sets.iter().map(|set| set.array.clone()).collect(), &Type::Int64)?;
             sets.push(Set { array, element: Type::Int64 });
             names.push("ordinality".to_owned());
         }
 
-        let input = Node::Rows(Box::new(rows(Source::OneRow, Vec::new(), Vec::new())));
         let mut columns: Vec<(String, Typed)> = Vec::new();
         let mut collations = collations.into_iter();
         for (place, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
@@ -164,10 +201,17 @@ impl Binder<'_> {
 
     /// A set-returning function in a select list.
     pub(super) fn set_returning(&mut self, name: &str, arguments: Arguments) -> Result<Typed, Error> {
+        self.admit_set_of(arguments.values.iter().map(|argument| &argument.expr))?;
+        let Set { array, element } = self.function_rows(name, arguments)?;
+        Ok(self.element_of(array, element))
+    }
+
+    /// 0A000 unless a set-returning function may be called here with these arguments.
+    pub(super) fn admit_set_of<'e>(&self, arguments: impl IntoIterator<Item = &'e Expr>) -> Result<(), Error> {
         self.level.scope.clause.admit_set()?;
         let mut is_nested = false;
-        for argument in &arguments.values {
-            argument.expr.walk(&mut |part| is_nested |= matches!(part, Expr::Element(_)));
+        for argument in arguments {
+            argument.walk(&mut |part| is_nested |= matches!(part, Expr::Element(_)));
         }
         if is_nested {
             return Err(Error::unsupported(
@@ -175,14 +219,18 @@ impl Binder<'_> {
                 "Move the inner call into a subquery in FROM.",
             ));
         }
-        let Set { array, element } = self.function_rows(name, arguments)?;
+        Ok(())
+    }
+
+    /// The current element of a set in the select list.
+    pub(super) fn element_of(&mut self, array: Expr, element: Type) -> Typed {
         let sets = &mut self.level.sets;
         let earlier = sets.iter().position(|(other, _)| !array.is_volatile() && same(other, &array));
         let index = earlier.unwrap_or_else(|| {
             sets.push((array, element.clone()));
             sets.len() - 1
         });
-        Ok(Typed::new(Expr::Element(index), element))
+        Typed::new(Expr::Element(index), element)
     }
 
     /// The rows of a call. A function that does not return a set gives one row.

@@ -37,6 +37,8 @@ pub struct Target {
     /// Stored generated columns by their positions.
     pub generated: Vec<(usize, Expr)>,
     pub twins: Option<Twins>,
+    /// Whether its checks or those of its domains call user-defined routines.
+    pub calls_routines: bool,
 }
 
 /// Makes the rows of a table's [`crate::catalog::Successor`].
@@ -244,12 +246,14 @@ impl<'a> Binder<'a> {
                 semantics: successor.semantics,
             })
         });
+        let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
         Ok(Arc::new(Target {
+            calls_routines: checks.iter().chain(&domain_checks).any(Expr::calls_routine),
             twins: twins.transpose()?,
             codec: codec(&table),
             indexes,
-            checks: checks.collect::<Result<_, _>>()?,
-            domain_checks: self.domain_checks(&table)?,
+            checks,
+            domain_checks,
             generated,
             table,
         }))
@@ -266,6 +270,7 @@ impl Expr {
         self.walk(&mut |part| {
             all &= match part {
                 Expr::Function(function, _) => fixed(function.volatility),
+                Expr::Call(callee, _) => fixed(callee.volatility()),
                 Expr::Binary(binary) => fixed(binary.0.volatility),
                 Expr::Quantified(any) => fixed(any.op.volatility),
                 Expr::Cast(cast) => cast.0.is_immutable() || is_unambiguous(&cast.0, &cast.1),

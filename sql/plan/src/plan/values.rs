@@ -51,6 +51,11 @@ impl InsertRows {
         self.count
     }
 
+    /// All given values and defaults.
+    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.row(0).chain(&self.values[self.width..])
+    }
+
     /// The expressions of one whole row, in the table's column order.
     pub fn row(&self, row: usize) -> impl Iterator<Item = &Expr> {
         self.columns.iter().map(move |column| match column {

@@ -5,9 +5,11 @@
 
 use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
+use super::init_calls::Timing;
 use super::joins::rows;
 use super::operator::{NestedLoop, Operator, Subplans};
 use super::relational::Node;
+use super::routine_call::Calls as _;
 use super::select::{SelectPlan, Source};
 use crate::error::Error;
 
@@ -104,7 +106,9 @@ impl Binder<'_> {
             ));
         }
         let columns = plan.columns.clone();
-        self.prerequisites.push(Prerequisite::Rows(Box::new(plan)));
+        let has_effects = plan.has_effects();
+        let kept = Prerequisite::Rows(Box::new(plan));
+        self.prerequisites.push(if has_effects { kept.timed(Timing::Required) } else { kept });
         let slot = self.prerequisites.len() - 1;
         Ok(SelectPlan {
             output: (0..columns.len()).map(Expr::Column).collect(),

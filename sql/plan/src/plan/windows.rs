@@ -358,7 +358,14 @@ impl Binder<'_> {
             let message = format!("argument of {clause} must not contain variables");
             refusal = Some(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
-        refusal.map_or_else(|| Ok(make(offset)), |error| Err(self.locate(error, expr)))
+        if offset.calls_routine() && offset.refers_out() {
+            let feature = "a user-defined function of an outer row in a frame offset";
+            refusal = Some(Error::unsupported(feature, "Compute it in the outer query."));
+        }
+        match refusal {
+            Some(error) => Err(self.locate(error, expr)),
+            None => Ok(make(self.evaluated_first(offset))),
+        }
     }
 
     /// Converts an offset to `bigint`, or for RANGE to the type of the distance between two sort keys.

@@ -7,6 +7,7 @@ use super::names::admit_constraint;
 use crate::catalog::{Check, Constraint, ForeignKey, Index, Reference, Role, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
+use crate::exec::evaluate::StoredEvaluator;
 use crate::exec::integrity::{needs_parent, orphan, without_parent};
 use crate::exec::old_rows::violated_by_some_row;
 use crate::exec::source::TableRows;
@@ -15,7 +16,6 @@ use crate::parse::ddl::{
 };
 use crate::parse::stored;
 use crate::plan::access::Access;
-use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
 use crate::storage::{Transaction, current_catalog};
 use crate::value::Value;
@@ -297,9 +297,10 @@ async fn refuse_violations(
 ) -> Result<(), Error> {
     if let Constraint::Check(check) = constraint {
         let condition = context.binder().over(table, Clause::Check).stored_condition(&check.expression)?;
+        let mut evaluator = StoredEvaluator::default();
         while let Some(page) = rows.next(transaction).await? {
             for found in page {
-                if condition.eval(&Scope::of(context), &found.row)? == Value::Bool(false) {
+                if evaluator.value(&condition, &found.row, context, transaction).await? == Value::Bool(false) {
                     return Err(violated_by_some_row(table, &check.name));
                 }
             }

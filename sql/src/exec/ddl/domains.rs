@@ -4,8 +4,9 @@ use super::Editor;
 use super::user_types::with_dependents;
 use crate::catalog::{Catalog, Check, Table};
 use crate::error::{Error, SqlState};
+use crate::exec::evaluate::StoredEvaluator;
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Filling, Rule};
-use crate::plan::expression::{Expr, Scope};
+use crate::plan::expression::Expr;
 use crate::plan::name_scope::Clause;
 use crate::types::Type;
 
@@ -150,11 +151,14 @@ impl Editor<'_> {
             if columns.is_empty() {
                 continue;
             }
-            let mut rows = self.held_rows(table).await?;
+            let (mut rows, mut evaluator) = (self.held_rows(table).await?, StoredEvaluator::default());
             while let Some(page) = rows.next(self.transaction).await? {
-                let scope = Scope::of(&self.context);
-                for (found, (position, column)) in page.iter().flat_map(|row| columns.iter().map(move |it| (row, it))) {
-                    if condition.value(&scope, &found.row[*position..=*position])?.as_bool()? == Some(false) {
+                for cell in 0..page.len() * columns.len() {
+                    let (position, column) = columns[cell % columns.len()];
+                    let value = &page[cell / columns.len()].row[position..=position];
+                    if evaluator.value(condition, value, &self.context, self.transaction).await?.as_bool()?
+                        == Some(false)
+                    {
                         let message =
                             format!("column \"{}\" of table \"{}\" contains {problem}", column.name, table.name);
                         let error = Error::new(code, message).with_table(&*table.schema.name, &table.name);

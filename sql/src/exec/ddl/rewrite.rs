@@ -6,9 +6,10 @@ use super::Editor;
 use crate::catalog::{Successor, Table};
 use crate::error::Error;
 use crate::exec::Build;
+use crate::exec::evaluate::StoredEvaluator;
 use crate::exec::old_rows::of_old_row;
 use crate::exec::row_writer::{KeyCheck, RowWriter};
-use crate::plan::expression::{Expr, Scope};
+use crate::plan::expression::Expr;
 use crate::value::Value;
 
 impl Editor<'_> {
@@ -61,13 +62,13 @@ impl Editor<'_> {
 
     async fn copy_rows(&mut self, old: &Table, new: &Table, changed: &[(usize, Expr)]) -> Result<(), Error> {
         let mut writer = RowWriter::new(self.context.binder().target(Arc::new(new.clone()))?, KeyCheck::Storage);
-        let mut rows = self.held_rows(old).await?;
+        let (mut rows, mut evaluator) = (self.held_rows(old).await?, StoredEvaluator::default());
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
                 let mut row = found.row.clone();
                 row.resize(new.columns.len(), Value::Null);
                 for (position, value) in changed {
-                    row[*position] = value.eval(&Scope::of(&self.context), &found.row)?;
+                    row[*position] = evaluator.value(value, &found.row, &self.context, self.transaction).await?;
                 }
                 writer.change(None, Some(&mut row), &self.context, self.transaction).await?;
             }

@@ -1,6 +1,7 @@
 //! ALTER and DROP for functions and procedures, and finding the routine that a statement names.
 
 mod create;
+mod stored_calls;
 
 use std::sync::Arc;
 

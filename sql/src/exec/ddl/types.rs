@@ -76,7 +76,11 @@ impl Editor<'_> {
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
             let is_convertible =
                 value.is_immutable() && !has_domain && keeps_collation && may_have_twins(&old, *position, keys_stay);
-            if is_convertible && self.goes_online(&old).await? {
+            // An online rewrite evaluates expressions without a transaction.
+            let calls_routines = value.calls_routine()
+                || (self.context.catalog.has_routines()
+                    && self.context.binder().target(old.clone().into())?.calls_routines);
+            if is_convertible && !calls_routines && self.goes_online(&old).await? {
                 let using = self.context.binder().with_stored_names(&conversion(change));
                 return self.rewrite_online(table, *position, &using).await;
             }

@@ -64,7 +64,7 @@ impl Probe {
         let own = frame.with(&arguments);
         let mut stream = SelectStream::start(&plan.plan, &own, wanted.map(|wanted| wanted as u64))?;
         let mut rows: Vec<Row> = Vec::new();
-        while rows.len() < wanted.unwrap_or(RANGE_ROWS as usize) {
+        while rows.len() < wanted.unwrap_or(if plan.is_sequential { 1 } else { RANGE_ROWS as usize }) {
             let demand = wanted.map_or(usize::MAX, |wanted| wanted - rows.len());
             match stream.pull(&plan.plan, &own, reader, demand).await? {
                 Some(batch) if rows.is_empty() => rows = batch,
@@ -127,7 +127,7 @@ impl Probes {
                 async move { Probe::start(plan, row, wanted, frame, &mut Reader::Batched(batcher)).await },
             ));
         }
-        Ok(Probes { probes: batcher.drive(futures::future::try_join_all(runs), reader).await?, places })
+        Ok(Probes { probes: batcher.drive(futures::future::try_join_all(runs), frame, reader).await?, places })
     }
 
     pub(super) fn bytes(&self) -> usize {

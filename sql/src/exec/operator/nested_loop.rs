@@ -56,7 +56,7 @@ impl State {
             return output.finish().await;
         }
         if self.batch.is_empty() {
-            let size = self.size.get(plan.is_lazy, demand);
+            let size = if plan.inner.is_sequential { 1 } else { self.size.get(plan.is_lazy, demand) };
             if self.pending.len() == 0 {
                 let demand = if plan.is_lazy { size } else { usize::MAX };
                 let Some(rows) = self.outer.pull(&plan.outer, frame, reader, demand).await? else { return Ok(None) };

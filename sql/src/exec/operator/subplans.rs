@@ -14,7 +14,7 @@ use super::Pulled;
 use super::correlated::{BatchSize, Probe, Probes, arguments_of};
 use crate::error::{Error, SqlState};
 use crate::exec::reader::Reader;
-use crate::exec::{Frame, SelectStream, memory};
+use crate::exec::{Frame, SelectStream, evaluate, memory};
 use crate::functions::{BinaryFn, logic};
 use crate::plan::access::alike;
 use crate::plan::operator::{Computed, Subplan, SubplanKind, Subplans};
@@ -93,7 +93,7 @@ impl State {
         reader: &mut Reader<'_>,
         demand: usize,
     ) -> Pulled {
-        let size = self.size.get(plan.is_lazy, demand);
+        let size = if plan.is_sequential { 1 } else { self.size.get(plan.is_lazy, demand) };
         if self.pending.len() == 0 {
             let demand = if plan.is_lazy { size } else { usize::MAX };
             let Some(rows) = self.input.pull(&plan.input, frame, reader, demand).await? else { return Ok(None) };
@@ -150,16 +150,29 @@ impl Evaluator<'_> {
             let scope = self.frame.scope();
             match computed {
                 _ if selected.is_empty() => Ok(Vec::new()),
+                Computed::Plain(expr) if expr.calls_routine() => {
+                    let mut values = Vec::with_capacity(selected.len());
+                    for row in selected {
+                        values.push(evaluate::value(expr, &self.rows[*row], self.frame, reader).await?);
+                    }
+                    self.bytes += memory(std::slice::from_ref(&values));
+                    Ok(values)
+                }
                 Computed::Plain(expr) => selected.iter().map(|row| expr.eval(&scope, &self.rows[*row])).collect(),
                 Computed::Subplan(subplan) => self.subplan(subplan, selected, reader).await,
                 Computed::Over { inputs, expr } => {
                     let (inputs, mut values) =
                         (self.tuples(inputs.iter().collect(), selected, reader).await?, Vec::new());
+                    let has_calls = expr.calls_routine();
                     for (row, inputs) in selected.iter().zip(inputs) {
                         let row = &mut self.rows[*row];
                         let width = row.len();
                         row.extend(inputs);
-                        values.push(expr.eval(&scope, row)?);
+                        values.push(if has_calls {
+                            evaluate::value(expr, row, self.frame, reader).await?
+                        } else {
+                            expr.eval(&scope, row)?
+                        });
                         row.truncate(width);
                     }
                     Ok(values)

@@ -6,8 +6,8 @@ use crate::types::{Category, Type};
 
 /// An overload, with the declared type for each argument of a call.
 #[derive(Clone)]
-pub(super) struct Candidate {
-    pub procedure: &'static Procedure,
+pub(super) struct Candidate<P = &'static Procedure> {
+    pub procedure: P,
     pub parameters: Vec<Declared>,
     /// For each argument, the index of its parameter.
     pub positions: Vec<usize>,
@@ -22,7 +22,7 @@ pub(in crate::functions) enum NoMatch {
     Indeterminate,
 }
 
-impl Candidate {
+impl<P> Candidate<P> {
     pub fn is_exact(&self, arguments: &[Type]) -> bool {
         self.parameters.iter().zip(arguments).all(|(parameter, argument)| parameter.is(argument))
     }
@@ -33,7 +33,7 @@ impl Candidate {
 }
 
 /// The best candidate for arguments of these types. `Type::Unknown` fits every parameter.
-pub(super) fn choose(mut candidates: Vec<Candidate>, arguments: &[Type]) -> Result<Candidate, NoMatch> {
+pub(super) fn choose<P>(mut candidates: Vec<Candidate<P>>, arguments: &[Type]) -> Result<Candidate<P>, NoMatch> {
     if let Some(exact) = candidates.iter().position(|candidate| candidate.is_exact(arguments)) {
         return Ok(candidates.swap_remove(exact));
     }
@@ -59,8 +59,8 @@ pub(super) fn choose(mut candidates: Vec<Candidate>, arguments: &[Type]) -> Resu
 }
 
 /// Keeps the candidates with the most typed arguments for which `is_good` holds.
-fn keep_best(candidates: &mut Vec<Candidate>, arguments: &[Type], is_good: impl Fn(&Declared, &Type) -> bool) {
-    let score = |candidate: &Candidate| {
+fn keep_best<P>(candidates: &mut Vec<Candidate<P>>, arguments: &[Type], is_good: impl Fn(&Declared, &Type) -> bool) {
+    let score = |candidate: &Candidate<P>| {
         let pairs = candidate.parameters.iter().zip(arguments);
         pairs.filter(|(parameter, argument)| **argument != Type::Unknown && is_good(parameter, argument)).count()
     };
@@ -70,7 +70,7 @@ fn keep_best(candidates: &mut Vec<Candidate>, arguments: &[Type], is_good: impl 
 
 /// At each untyped literal, selects the string category if any candidate has it, else the category that all share.
 /// Within the category, a preferred type wins.
-fn keep_preferred_for_literals(candidates: &mut Vec<Candidate>, arguments: &[Type]) {
+fn keep_preferred_for_literals<P>(candidates: &mut Vec<Candidate<P>>, arguments: &[Type]) {
     let wanted = |position: usize| {
         let types = || candidates.iter().map(|candidate| &candidate.parameters[position]);
         let first = types().next()?.category();
@@ -82,7 +82,7 @@ fn keep_preferred_for_literals(candidates: &mut Vec<Candidate>, arguments: &[Typ
     };
     let literals = (0..arguments.len()).filter(|position| arguments[*position] == Type::Unknown);
     let Some(wanted) = literals.map(wanted).collect::<Option<Vec<_>>>() else { return };
-    let fits = |candidate: &Candidate| {
+    let fits = |candidate: &Candidate<P>| {
         wanted.iter().all(|&(position, category, has_preferred)| {
             let parameter = &candidate.parameters[position];
             parameter.category() == category && (!has_preferred || parameter.is_preferred())

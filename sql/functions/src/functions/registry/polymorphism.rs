@@ -9,10 +9,11 @@ use crate::types::{Extended, Type};
 
 /// The types that the pseudo-types of one call stand for.
 #[derive(Default)]
-pub(super) struct Bindings {
+pub struct Bindings {
     element: Option<Type>,
     range: Option<Type>,
     compatible: Option<Type>,
+    compatible_range: Option<Type>,
 }
 
 /// The element type of an array or vector.
@@ -38,13 +39,17 @@ impl Bindings {
             };
             needs_scalar |= matches!(pseudo, Pseudo::NonArray | Pseudo::Array);
             needs_enum |= pseudo == Pseudo::Enum;
-            needs_compatible_array |= pseudo == Pseudo::CompatibleArray;
+            needs_compatible_array |= matches!(pseudo, Pseudo::CompatibleArray | Pseudo::CompatibleNonArray);
             match pseudo {
-                Pseudo::Compatible => compatible.push(argument.clone()),
+                Pseudo::Compatible | Pseudo::CompatibleNonArray => compatible.push(argument.clone()),
                 Pseudo::CompatibleArray if *argument == Type::Unknown => compatible.push(Type::Unknown),
                 Pseudo::CompatibleArray => compatible.push(element_of(argument)?),
                 _ if *argument == Type::Unknown => {}
                 Pseudo::Any => {}
+                Pseudo::CompatibleRange => {
+                    compatible.push(argument.extended()?.range_subtype()?);
+                    unify(&mut bindings.compatible_range, argument.clone())?;
+                }
                 Pseudo::Record => argument.is_record().then_some(())?,
                 Pseudo::Element | Pseudo::NonArray | Pseudo::Enum => unify(&mut bindings.element, argument.clone())?,
                 Pseudo::Array => unify(&mut bindings.element, element_of(argument)?)?,
@@ -56,6 +61,9 @@ impl Bindings {
         }
         if !compatible.is_empty() {
             bindings.compatible = Some(common_type("function", &compatible).ok()?.base());
+        }
+        if let Some(range) = &bindings.compatible_range {
+            unify(&mut bindings.compatible, range.extended()?.range_subtype()?)?;
         }
         let is_array = |ty: &Option<Type>| ty.as_ref().is_some_and(|ty| ty.element().is_some());
         let is_enum = bindings.element.as_ref().is_some_and(|ty| ty.enum_labels().is_some());
@@ -74,7 +82,8 @@ impl Bindings {
             Declared::Pseudo(Pseudo::Element | Pseudo::NonArray | Pseudo::Enum) => self.element.clone(),
             Declared::Pseudo(Pseudo::Array) => self.element.clone().map(Type::array),
             Declared::Pseudo(Pseudo::Range) => self.range.clone(),
-            Declared::Pseudo(Pseudo::Compatible) => self.compatible.clone(),
+            Declared::Pseudo(Pseudo::Compatible | Pseudo::CompatibleNonArray) => self.compatible.clone(),
+            Declared::Pseudo(Pseudo::CompatibleRange) => self.compatible_range.clone(),
             Declared::Pseudo(Pseudo::CompatibleArray) => self.compatible.clone().map(Type::array),
         }
     }

@@ -20,6 +20,8 @@ pub enum Pseudo {
     Range,
     Compatible,
     CompatibleArray,
+    CompatibleNonArray,
+    CompatibleRange,
 }
 
 const PSEUDO_TYPES: &[(Pseudo, &str, u32)] = &[
@@ -32,6 +34,8 @@ const PSEUDO_TYPES: &[(Pseudo, &str, u32)] = &[
     (Pseudo::Range, "anyrange", 3831),
     (Pseudo::Compatible, "anycompatible", 5077),
     (Pseudo::CompatibleArray, "anycompatiblearray", 5078),
+    (Pseudo::CompatibleNonArray, "anycompatiblenonarray", 5079),
+    (Pseudo::CompatibleRange, "anycompatiblerange", 5080),
 ];
 
 /// The declared type of a parameter or result.

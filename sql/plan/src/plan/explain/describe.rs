@@ -139,7 +139,10 @@ impl Describer<'_> {
     fn root(&mut self, plan: &Plan) -> PlanNode {
         let mut root = self.body(&plan.body);
         let mut init_plans = Vec::new();
-        for (slot, prerequisite) in plan.prerequisites.iter().enumerate() {
+        for (slot, mut prerequisite) in plan.prerequisites.iter().enumerate() {
+            while let Prerequisite::Calling(calling) = prerequisite {
+                prerequisite = &calling.prerequisite;
+            }
             let node = match prerequisite {
                 Prerequisite::Scalar(select)
                 | Prerequisite::List(select, _)
@@ -149,7 +152,7 @@ impl Describer<'_> {
                     // Only the statement as a whole is measured as a change.
                     PlanNode { actual: None, ..self.body(&part.body) }
                 }
-                Prerequisite::Unused => continue,
+                Prerequisite::Unused | Prerequisite::Calling(_) => continue,
                 Prerequisite::TxidCurrent => self.constant_rows(PlanNode::new("Result", "Current transaction ID"), 1),
                 Prerequisite::TxidStatus(_) => self.constant_rows(PlanNode::new("Result", "Transaction status"), 1),
             };

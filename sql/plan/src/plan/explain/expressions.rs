@@ -6,6 +6,7 @@ use crate::format::{FormatSettings, to_text};
 use crate::plan::expression::{Expr, Special};
 use crate::plan::level::{AggregateCall, WindowCall};
 use crate::plan::relational::{Subquery, SubqueryKind, WindowFunction};
+use crate::plan::routine_call::Callee;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -70,6 +71,11 @@ impl Describer<'_> {
                 format!("({} {} {})", self.show(&binary.1, row), binary.0.op.symbol(), self.show(&binary.2, row))
             }
             Expr::Function(function, arguments) => format!("{}({})", function.name, self.list(arguments, ", ", row)),
+            Expr::Call(callee, arguments) => match &**callee {
+                Callee::Routine(call) => format!("{}({})", call.routine.name, self.list(arguments, ", ", row)),
+                Callee::Domain(_) => format!("domain_check({})", self.list(arguments, ", ", row)),
+                Callee::Subquery { slots, .. } => format!("(InitPlan {})", slots.last().map_or(0, |slot| slot + 1)),
+            },
             Expr::Cast(cast) => format!("{}::{}", self.show(&cast.1, row), cast.0.to),
             Expr::And(operands) => self.conjunction(operands, row),
             Expr::Or(operands) => format!("({})", self.list(operands, " OR ", row)),

@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::plan::expression::Expr;
 use crate::plan::level::WindowCall;
 use crate::plan::relational::{JoinKind, Node};
+use crate::plan::routine_call::Calls as _;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::volatile::acts;
 
@@ -27,6 +28,14 @@ pub(super) fn support(node: &Node) -> Support {
 
 /// `levels` counts the correlated subqueries around the node.
 fn support_within(node: &Node, levels: usize) -> Support {
+    // The row executor runs the leaves, so they may call routines, but a restart must not repeat any effects.
+    let has_calls = match node {
+        Node::Rows(plan) => plan.has_effects(),
+        _ => node.own_expressions().into_iter().any(Expr::calls_routine),
+    };
+    if has_calls {
+        return Support::None;
+    }
     let expressions = match node {
         Node::Rows(plan) => plan.output.iter().chain(&plan.filter).collect(),
         _ => node.own_expressions(),

@@ -38,6 +38,8 @@ pub(super) struct LogicalSubquery {
     /// The free columns of the query and the columns of the operands of IN.
     pub uses: Columns,
     pub is_volatile: bool,
+    /// It may run a VOLATILE routine.
+    pub has_effects: bool,
 }
 
 /// A relation with its result columns in order.
@@ -255,7 +257,15 @@ impl Optimizer<'_, '_> {
         self.columns[*id].subquery.map(|index| &self.subqueries[index])
     }
 
+    /// Whether only a subplan operator can evaluate it: it has a subquery or calls a routine.
     pub(super) fn has_subquery(&self, expr: &Expr) -> bool {
+        let mut found = false;
+        expr.walk(&mut |part| found |= matches!(part, Expr::Call(..)) || self.subquery_in(part).is_some());
+        found
+    }
+
+    /// Whether it has a subquery that is planned as a part of this query.
+    pub(super) fn has_subplan(&self, expr: &Expr) -> bool {
         let mut found = false;
         expr.walk(&mut |part| found |= self.subquery_in(part).is_some());
         found

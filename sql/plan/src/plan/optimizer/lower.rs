@@ -15,6 +15,7 @@ use crate::plan::joins::rows;
 use crate::plan::level::AggregateCall;
 use crate::plan::operator::JoinType;
 use crate::plan::relational::{JoinKind, Node, SetKind, Subquery, SubqueryKind};
+use crate::plan::routine_call::Calls as _;
 use crate::plan::select::{SelectPlan, SortKey, Source, null, same};
 use crate::plan::volatile::is_volatile;
 use crate::types::Type;
@@ -45,10 +46,14 @@ fn unique_after_sort(sorted: Rel, on: Vec<Id>) -> Rel {
     }
 }
 
-/// Keeps the subqueries in an aggregate's arguments from running for the rows that its FILTER drops.
+fn needs_subplan(expr: &Expr) -> bool {
+    expr.has_subquery() || expr.calls_routine()
+}
+
+/// Keeps the subqueries and calls in an aggregate's arguments from running for the rows that its FILTER drops.
 fn guard<'e>(arguments: impl Iterator<Item = &'e mut Expr>, filter: Option<&Expr>) {
     let Some(filter) = filter.filter(|filter| !is_volatile(filter)) else { return };
-    for argument in arguments.filter(|argument| argument.has_subquery()) {
+    for argument in arguments.filter(|argument| needs_subplan(argument)) {
         *argument = Expr::Case { branches: vec![(filter.clone(), argument.clone())], otherwise: Box::new(null()) };
     }
 }
@@ -112,6 +117,14 @@ impl Optimizer<'_, '_> {
                 let all = table.columns();
                 wanted.iter().map(|column| (all[*column].0.to_owned(), all[*column].1.clone())).collect()
             }
+            Source::Series(series)
+                if [&series.start, &series.stop, &series.step].into_iter().any(Expr::calls_routine) =>
+            {
+                return self.lower_function(Expr::Series(series.clone()), &series.ty, scopes);
+            }
+            Source::Unnest(array, element) if array.calls_routine() => {
+                return self.lower_function((**array).clone(), element, scopes);
+            }
             Source::OneRow => Vec::new(),
             Source::Series(series) => vec![("generate_series".to_owned(), series.ty.clone())],
             Source::Unnest(_, element) => vec![("unnest".to_owned(), element.clone())],
@@ -122,6 +135,29 @@ impl Optimizer<'_, '_> {
         let mut leaf = rows(plan.source.clone(), Vec::new(), Vec::new());
         (leaf.output, leaf.columns) = ((0..ids.len()).map(Expr::Column).collect(), self.described(&ids));
         self.leaf(leaf, ids)
+    }
+
+    /// The rows of a function in FROM whose evaluation calls a routine.
+    fn lower_function(&mut self, array: Expr, element: &Type, scopes: &mut Scopes) -> Result<Lowered, Error> {
+        let input = Box::new(Node::Rows(Box::new(rows(Source::OneRow, Vec::new(), Vec::new()))));
+        let (rel, mut row) = self.lower(&Node::Expand { input, arrays: vec![(array, element.clone())] }, scopes)?;
+        Ok((rel, row.split_off(row.len() - 1)))
+    }
+
+    /// Makes a FILTER that calls a volatile routine a column of the input, so that it can guard the arguments.
+    fn compute_filter(
+        &mut self,
+        filter: &mut Option<Expr>,
+        (rel, row): &mut Lowered,
+        scopes: &mut Scopes,
+    ) -> Result<(), Error> {
+        if let Some(filter) = filter.as_mut().filter(|filter| filter.has_effects()) {
+            let (id, value) = (self.new_column("", &Type::Bool), self.lower_expression(filter, row, scopes)?);
+            super::rewrite::replace(rel, |rel| rel.map(vec![(id, value)]));
+            *filter = Expr::Column(row.len());
+            row.push(id);
+        }
+        Ok(())
     }
 
     fn leaf(&mut self, mut plan: SelectPlan, columns: Vec<Id>) -> Result<Lowered, Error> {
@@ -144,8 +180,9 @@ impl Optimizer<'_, '_> {
         Ok(match node {
             Node::Rows(plan) => self.lower_query(plan, scopes)?,
             Node::Filter { input, conditions } => {
-                let (rel, row) = self.lower(input, scopes)?;
-                let conditions = self.lower_all(conditions, &row, scopes)?;
+                let (mut rel, row) = self.lower(input, scopes)?;
+                let mut conditions = self.lower_all(conditions, &row, scopes)?;
+                self.precompute_keys(&mut [&mut rel], &mut conditions)?;
                 (self.filter(rel, conditions), row)
             }
             Node::Project { input, output } => {
@@ -153,13 +190,14 @@ impl Optimizer<'_, '_> {
                 self.project(input, output.iter().map(|(expr, ty)| (expr, ty)), scopes)?
             }
             Node::Join { left, right, kind, on } | Node::Lateral { left, right, kind, on } => {
-                let (left, mut row) = self.lower(left, scopes)?;
+                let (mut left, mut row) = self.lower(left, scopes)?;
                 let depth = scopes.outer.len();
                 scopes.outer.extend(matches!(node, Node::Lateral { .. }).then(|| row.clone()));
-                let (right, right_row) = self.lower(right, scopes)?;
+                let (mut right, right_row) = self.lower(right, scopes)?;
                 scopes.outer.truncate(depth);
                 row.extend(right_row);
-                let on = self.lower_all(on, &row, scopes)?;
+                let mut on = self.lower_all(on, &row, scopes)?;
+                self.precompute_keys(&mut [&mut left, &mut right], &mut on)?;
                 let rel = match kind {
                     JoinKind::Inner => self.join(left, right, JoinType::Inner, on),
                     JoinKind::Left => self.join(left, right, JoinType::Left, on),
@@ -172,7 +210,17 @@ impl Optimizer<'_, '_> {
                 let (rel, mut row) = self.lower(input, scopes)?;
                 let (mut hoisted, mut lowered) = (Vec::new(), Vec::new());
                 for (array, element) in arrays {
-                    let array = self.lower_hoisted(array, &row, &mut hoisted, scopes)?;
+                    let array = match array {
+                        // A series stays incremental.
+                        Expr::Series(series) if array.calls_routine() => {
+                            let mut series = series.clone();
+                            for bound in [&mut series.start, &mut series.stop, &mut series.step] {
+                                *bound = self.lower_hoisted(bound, &row, &mut hoisted, scopes)?;
+                            }
+                            Expr::Series(series)
+                        }
+                        _ => self.lower_hoisted(array, &row, &mut hoisted, scopes)?,
+                    };
                     lowered.push((self.new_column("", element), array));
                 }
                 row.extend(lowered.iter().map(|(id, _)| id));
@@ -183,14 +231,16 @@ impl Optimizer<'_, '_> {
                 self.lower_group(input, keys, aggregates, sets.as_ref(), groupings, scopes)?
             }
             Node::Window { input, calls } => {
-                let (rel, mut row) = self.lower(input, scopes)?;
-                let (mut hoisted, mut lowered) = (Vec::new(), Vec::new());
-                for call in calls {
-                    let mut call = call.clone();
+                let mut input = self.lower(input, scopes)?;
+                let (width, mut calls) = (input.1.len(), calls.clone());
+                calls.iter_mut().try_for_each(|call| self.compute_filter(&mut call.filter, &mut input, scopes))?;
+                let ((rel, mut row), mut hoisted, mut lowered) = (input, Vec::new(), Vec::new());
+                for mut call in calls {
                     guard(call.arguments.iter_mut(), call.filter.as_ref());
                     self.lower_parts(|change| call.expressions(change), &row, &mut hoisted, scopes)?;
                     lowered.push((self.new_column("", &call.ty), call));
                 }
+                row.truncate(width);
                 row.extend(lowered.iter().map(|(id, _)| id));
                 (Rel::Window { input: Box::new(rel.map(hoisted)), calls: lowered }, row)
             }
@@ -289,13 +339,16 @@ impl Optimizer<'_, '_> {
 
     fn lower_group(
         &mut self,
-        (rel, row): Lowered,
+        mut input: Lowered,
         keys: &[(Expr, Type)],
         aggregates: &[AggregateCall],
         sets: Option<&Vec<Vec<usize>>>,
         groupings: &[Vec<usize>],
         scopes: &mut Scopes,
     ) -> Result<Lowered, Error> {
+        let mut aggregates = aggregates.to_vec();
+        aggregates.iter_mut().try_for_each(|call| self.compute_filter(&mut call.filter, &mut input, scopes))?;
+        let (rel, row) = input;
         let (mut hoisted, mut grouping) = (Vec::new(), LogicalGrouping { sets: sets.cloned(), ..Default::default() });
         for (key, ty) in keys {
             let id = match key {
@@ -304,8 +357,7 @@ impl Optimizer<'_, '_> {
             };
             grouping.keys.push((id, self.lower_hoisted(key, &row, &mut hoisted, scopes)?));
         }
-        for call in aggregates {
-            let mut call = call.clone();
+        for mut call in aggregates {
             guard(call.arguments.iter_mut().chain(call.order_by.iter_mut().map(|(key, ..)| key)), call.filter.as_ref());
             self.lower_parts(|change| call.expressions(change), &row, &mut hoisted, scopes)?;
             grouping.aggregates.push((self.new_column(&call.function.name, &call.function.result), call));
@@ -361,7 +413,7 @@ impl Optimizer<'_, '_> {
         scopes: &mut Scopes,
     ) -> Result<Expr, Error> {
         let lowered = self.lower_expression(expr, row, scopes)?;
-        if !expr.has_subquery() {
+        if !needs_subplan(expr) {
             return Ok(lowered);
         }
         let id = self.new_column("", &Type::Unknown);
@@ -418,7 +470,15 @@ impl Optimizer<'_, '_> {
         let is_volatile = self.rel_is_volatile(&rel) || operands().any(|operand| self.is_volatile(operand));
         let id = self.new_column("", &subquery.ty);
         self.columns[id].subquery = Some(self.subqueries.len());
-        self.subqueries.push(LogicalSubquery { kind, query: Rc::new(Branch { rel, output }), uses, is_volatile });
+        let has_effects = self.binder.catalog.has_routines()
+            && (subquery.plan.has_effects() || operands().any(|operand| self.has_effects(operand)));
+        self.subqueries.push(LogicalSubquery {
+            kind,
+            query: Rc::new(Branch { rel, output }),
+            uses,
+            is_volatile,
+            has_effects,
+        });
         Ok(id)
     }
 }

@@ -208,7 +208,7 @@ impl Optimizer<'_, '_> {
         Ok(self.arrange(plan, &branch.output))
     }
 
-    /// `conditions` have no subqueries.
+    /// `conditions` have no subqueries. Those that call routines only guide the choice of an index, and are not checked.
     fn plan_scan(&mut self, access: &Access, columns: &[Id], conditions: &[Expr], need: &Need<'_>) -> Option<Physical> {
         let order = self.order_within(need.order, &columns.iter().copied().collect());
         let used = &need.columns | &self.uses(conditions.iter().chain(order.iter().map(|key| &key.expr)));
@@ -238,6 +238,7 @@ impl Optimizer<'_, '_> {
         if need.goal.is_some() {
             access.limit_reading(&filter);
         }
+        filter.retain(|condition| !condition.calls_routine());
         let fetches =
             matches!(&access.path, Path::Index(path) if !path.covering) || matches!(access.path, Path::Union(_));
         let waits = ROUND_TRIP * if fetches { 2.0 } else { 1.0 } / need.loops.unwrap_or(1.0);
@@ -266,7 +267,13 @@ impl Optimizer<'_, '_> {
         let inner = need.and(self.uses(&late));
         let planned = match input {
             Rel::Join { .. } => return self.plan_join(rel, need),
-            Rel::Scan { access, columns } => self.plan_scan(access, columns, &early, &inner),
+            Rel::Scan { access, columns } => {
+                // An index on a call of an immutable routine can serve these.
+                let indexable =
+                    late.iter().filter(|it| !self.has_subplan(it) && it.calls_routine() && !it.is_volatile());
+                let conditions: Vec<Expr> = early.iter().chain(indexable).cloned().collect();
+                self.plan_scan(access, columns, &conditions, &inner)
+            }
             // Not through `plan`, which could materialize the table before a lookup sees the conditions.
             _ if input.is_system_table() => self.plan_operator(input, &inner)?.map(|leaf| {
                 let filtered = self.add_filter(leaf, &early);
@@ -288,9 +295,16 @@ impl Optimizer<'_, '_> {
     }
 
     fn plan_map(&mut self, input: &Rel, values: &[(Id, Expr)], need: &Need<'_>) -> Planned {
-        let is_needed = |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile();
-        let (computed, plain): (Vec<_>, Vec<_>) =
-            values.iter().filter(is_needed).cloned().partition(|(_, value)| self.has_subquery(value));
+        let has_effects = values.iter().any(|(_, value)| self.has_effects(value));
+        // A routine may observe the volatile functions beside it, as with `nextval`, so they keep their order.
+        let is_ordered = |value: &Expr| has_effects && self.is_volatile(value);
+        let is_needed =
+            |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile() || is_ordered(value);
+        let (computed, plain): (Vec<_>, Vec<_>) = values
+            .iter()
+            .filter(is_needed)
+            .cloned()
+            .partition(|(_, value)| self.has_subquery(value) || is_ordered(value));
         let order =
             need.order.iter().map_while(|key| Some(OrderKey { expr: substitute_small(&key.expr, values)?, ..*key }));
         let order: Vec<_> = order.take_while(|key| !self.has_subquery(&key.expr) && !key.expr.is_volatile()).collect();

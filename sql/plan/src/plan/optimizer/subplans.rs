@@ -16,6 +16,7 @@ use crate::plan::estimate::Estimate;
 use crate::plan::expression::Expr;
 use crate::plan::operator::{Computed, Correlated, Materialize, Operator, Subplan, SubplanKind, Subplans};
 use crate::plan::relational::SubqueryKind;
+use crate::plan::routine_call::Calls as _;
 use crate::plan::select::Source;
 use crate::plan::upsert::Upsert;
 use crate::types::Type;
@@ -69,8 +70,11 @@ impl Optimizer<'_, '_> {
         let computed = values.iter().map(|(_, value)| self.computed(value, &mut outer)).collect::<Result<_, _>>()?;
         let estimate = Estimate { total: estimate.total + estimate.rows * outer.cost_per_row, ..estimate };
         let held = input.held + outer.held;
-        let is_lazy = input.plan.is_volatile() || values.iter().any(|(_, value)| self.is_volatile(value));
-        let subplans = |input| Operator::Subplans(Subplans { input, values: computed, is_lazy });
+        let is_sequential = values.iter().any(|(_, value)| self.has_effects(value));
+        let is_lazy = is_sequential
+            || input.plan.is_volatile()
+            || values.iter().any(|(_, value)| self.is_volatile(value) || value.calls_routine());
+        let subplans = |input| Operator::Subplans(Subplans { input, values: computed, is_lazy, is_sequential });
         Ok(Physical { held, ..self.over(input, values.iter().map(|(id, _)| *id).collect(), estimate, subplans) })
     }
 
@@ -97,7 +101,7 @@ impl Optimizer<'_, '_> {
     }
 
     fn computed(&mut self, expr: &Expr, outer: &mut Outer<'_>) -> Result<Computed, Error> {
-        if !self.has_subquery(expr) {
+        if !self.has_subplan(expr) {
             return Ok(Computed::Plain(self.bind(expr, outer.layout)));
         }
         let row = outer.layout;
@@ -201,7 +205,8 @@ impl Optimizer<'_, '_> {
         };
         let is_repeatable = free.is_empty() || (supplied.iter().all(is_exact) && !self.rel_is_volatile(rel));
         let arguments = supplied.into_iter().map(|(place, id)| (self.argument(id), place)).collect();
-        Correlated { plan: plan.plan, arguments, is_repeatable }
+        let is_sequential = self.binder.catalog.has_routines() && self.rel_is_volatile(rel) && plan.plan.has_effects();
+        Correlated { plan: plan.plan, arguments, is_repeatable, is_sequential }
     }
 
     /// `condition` as an equality that a hash table can serve: the side over `inner` columns, then the other one.

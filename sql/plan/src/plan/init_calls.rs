@@ -1,0 +1,166 @@
+//! Calls that run at most once per statement.
+//!
+//! An uncorrelated subquery that calls routines is lazy, because it may have effects or recurse: it runs when its value
+//! is first needed. The parts of a condition that are the same for all rows run before the first row instead, so that
+//! access paths, pushdown and the batch executor can use their values.
+
+use super::binder::{Binder, Prerequisite};
+use super::expression::Expr;
+use super::joins::rows;
+use super::routine_call::{Callee, Calls as _, is_volatile};
+use super::select::{SelectPlan, Source};
+use crate::answer::Column;
+use crate::types::Type;
+
+/// A prerequisite that calls routines.
+#[derive(Clone, Debug)]
+pub struct Calling {
+    pub prerequisite: Prerequisite,
+    pub timing: Timing,
+}
+
+/// When a [`Calling`] prerequisite runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    /// When a [`Callee::Subquery`] needs it.
+    Lazy,
+    /// Before the first row. It writes nothing, and its error counts only if its value is read.
+    Speculative,
+    /// Before the first row. It may write, so any error fails the statement.
+    Required,
+}
+
+impl Prerequisite {
+    pub(super) fn timed(self, timing: Timing) -> Prerequisite {
+        Prerequisite::Calling(Box::new(Calling { prerequisite: self, timing }))
+    }
+
+    /// Its query, if it has one.
+    pub(super) fn query(&self) -> Option<&SelectPlan> {
+        match self {
+            Prerequisite::Scalar(plan)
+            | Prerequisite::List(plan, _)
+            | Prerequisite::Exists(plan)
+            | Prerequisite::Rows(plan) => Some(plan),
+            Prerequisite::Calling(calling) => calling.prerequisite.query(),
+            _ => None,
+        }
+    }
+
+    fn is_lazy(&self) -> bool {
+        matches!(self, Prerequisite::Calling(calling) if calling.timing == Timing::Lazy)
+    }
+}
+
+/// The numbers of prerequisites and of routines before a subquery is bound.
+#[derive(Clone, Copy)]
+pub(super) struct SubqueryStart(usize, usize);
+
+fn is_row_independent(expr: &Expr) -> bool {
+    !expr.uses_columns() && !expr.is_volatile() && !expr.has_effects()
+}
+
+impl Binder<'_> {
+    pub(super) fn subquery_start(&self) -> SubqueryStart {
+        SubqueryStart(self.prerequisites.len(), self.routines.len())
+    }
+
+    /// The value of an uncorrelated subquery. If it calls routines, it is lazy, and so are its own prerequisites.
+    pub(super) fn subquery_slot(&mut self, prerequisite: Prerequisite, start: SubqueryStart) -> Expr {
+        let (SubqueryStart(first, routines), last) = (start, self.prerequisites.len());
+        let plan = prerequisite.query().filter(|_| !self.routines.is_empty());
+        let has_calls = self.routines.len() > routines || plan.is_some_and(SelectPlan::has_calls);
+        let has_effects =
+            self.routines[routines..].iter().any(|it| is_volatile(it)) || plan.is_some_and(SelectPlan::has_effects);
+        self.prerequisites.push(prerequisite);
+        if !has_calls {
+            return Expr::Slot(last);
+        }
+        let slots = Vec::from_iter((first..=last).filter(|slot| !self.prerequisites[*slot].is_lazy()));
+        for slot in &slots {
+            let own = std::mem::replace(&mut self.prerequisites[*slot], Prerequisite::Unused);
+            self.prerequisites[*slot] = own.timed(Timing::Lazy);
+        }
+        Callee::Subquery { slots, has_effects }.over(Vec::new())
+    }
+
+    /// Moves an expression without columns before the first row, if it contains calls.
+    pub(super) fn evaluated_first(&mut self, expr: Expr) -> Expr {
+        if self.routines.is_empty() || !expr.calls_routine() {
+            return expr;
+        }
+        let timing = if expr.has_effects() { Timing::Required } else { Timing::Speculative };
+        let columns = vec![Column::plain("?column?", Type::Unknown)];
+        let plan = SelectPlan { output: vec![expr], ..rows(Source::OneRow, Vec::new(), columns) };
+        self.prerequisites.push(Prerequisite::Scalar(Box::new(plan)).timed(timing));
+        Expr::Slot(self.prerequisites.len() - 1)
+    }
+
+    /// Moves the row-independent calls of a condition before the first row. NULL must count as false for it.
+    pub(super) fn hoist_calls(&mut self, condition: &mut Expr) {
+        if !self.routines.is_empty() {
+            self.hoist_within(condition, &[], true);
+        }
+    }
+
+    /// The value of `condition` matters only if all `guards` hold. `is_conjunct`: every row must pass it.
+    fn hoist_within(&mut self, condition: &mut Expr, guards: &[Expr], is_conjunct: bool) {
+        if !condition.calls_routine() {
+            return;
+        }
+        let (is_and, is_whole) = (matches!(condition, Expr::And(_)), is_row_independent(condition));
+        if let (Expr::And(parts) | Expr::Or(parts), false) = (&mut *condition, is_whole) {
+            let guard_of = |part: &Expr| {
+                let guard = || Expr::IsTruth { operand: Box::new(part.clone()), truth: true, negated: !is_and };
+                (is_row_independent(part) && !part.calls_routine()).then(guard)
+            };
+            let mut guards = Vec::from_iter(guards.iter().cloned().chain(parts.iter().filter_map(guard_of)));
+            for part in parts.iter_mut().filter(|part| part.calls_routine()) {
+                self.hoist_within(part, &guards, is_conjunct && is_and);
+                guards.extend(guard_of(part));
+            }
+            return;
+        }
+        let is_certain = is_conjunct && guards.is_empty();
+        condition.rewrite(&mut |part| match part {
+            _ if !part.calls_routine() => Some(part.clone()),
+            Expr::Call(callee, _)
+                if is_certain
+                    && matches!(**callee, Callee::Subquery { has_effects, .. } if !has_effects || self.outer.is_empty()) =>
+            {
+                self.eager_subquery(callee)
+            }
+            _ if is_row_independent(part) => Some(self.evaluated_first(match guards {
+                [] => part.clone(),
+                _ => Expr::Case {
+                    branches: vec![(Expr::And(guards.to_vec()), part.clone())],
+                    otherwise: Box::new(super::select::null()),
+                },
+            })),
+            // Their operands are evaluated only for some rows.
+            Expr::Case { .. } | Expr::CaseOf { .. } | Expr::Coalesce(_) | Expr::And(_) | Expr::Or(_) => {
+                Some(part.clone())
+            }
+            _ => None,
+        });
+    }
+
+    /// Makes a lazy subquery run before the first row, and returns its value.
+    fn eager_subquery(&mut self, callee: &Callee) -> Option<Expr> {
+        let Callee::Subquery { slots, has_effects } = callee else { return None };
+        for slot in slots {
+            let own = std::mem::replace(&mut self.prerequisites[*slot], Prerequisite::Unused);
+            self.prerequisites[*slot] = match own {
+                Prerequisite::Calling(calling) if calling.timing == Timing::Lazy => match calling.prerequisite {
+                    inner @ (Prerequisite::Calling(_) | Prerequisite::Unused) => inner,
+                    inner if *has_effects => inner.timed(Timing::Required),
+                    // It may still become a semi join.
+                    inner @ Prerequisite::List(..) => inner,
+                    inner => inner.timed(Timing::Speculative),
+                },
+                other => other,
+            };
+        }
+        slots.last().copied().map(Expr::Slot)
+    }
+}

@@ -1,0 +1,253 @@
+//! Evaluates expressions that call user-defined routines.
+//!
+//! CASE, COALESCE, AND and OR evaluate only the operands that they reach. For any other form, the calls and the
+//! volatile functions below it run first, from left to right, and the synchronous evaluator does the rest.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::source::polled_deeper;
+use super::{Frame, Reader, Run, StatementContext, routines};
+use crate::error::Error;
+use crate::functions::{domain_violation, logic};
+use crate::parse::parse_in;
+use crate::plan::Plan;
+use crate::plan::binder::Prerequisite;
+use crate::plan::expression::{Expr, Scope, Slot};
+use crate::plan::init_calls::{Calling, Timing};
+use crate::plan::routine_call::{Callee, DomainCondition, call_result};
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// The memory of each stage in a routine that a stored expression calls.
+const STORED_WORK_MEMORY: usize = 16 << 20;
+
+/// Evaluates expressions over `row`, in order.
+pub(crate) async fn values(
+    exprs: &[Expr],
+    row: &[Value],
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<Row, Error> {
+    all(exprs, row, &Frame::new(run), &mut Reader::Direct(transaction)).await
+}
+
+/// As [`values`], within a query.
+pub(super) async fn all(
+    exprs: &[Expr],
+    row: &[Value],
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<Row, Error> {
+    let mut values = Vec::with_capacity(exprs.len());
+    for expr in exprs {
+        values.push(value(expr, row, frame, reader).await?);
+    }
+    Ok(values)
+}
+
+/// Evaluates one expression within a query.
+pub(super) async fn value(
+    expr: &Expr,
+    row: &[Value],
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<Value, Error> {
+    if expr.calls_routine() {
+        polled_deeper(form(expr, row, frame, reader)).await
+    } else {
+        expr.eval(&frame.scope(), row)
+    }
+}
+
+fn form<'a, 'r: 'a>(
+    expr: &'a Expr,
+    row: &'a [Value],
+    frame: &'a Frame<'a>,
+    reader: &'a mut Reader<'r>,
+) -> BoxFuture<'a, Result<Value, Error>> {
+    async move {
+        match expr {
+            Expr::Call(callee, arguments) => {
+                let arguments = all(arguments, row, frame, reader).await?;
+                reader.call(callee, arguments, frame).await
+            }
+            Expr::And(operands) | Expr::Or(operands) => {
+                let is_and = matches!(expr, Expr::And(_));
+                let mut result = Some(is_and);
+                for operand in operands {
+                    let truth = value(operand, row, frame, reader).await?.as_bool()?;
+                    result = if is_and { logic::and(result, truth) } else { logic::or(result, truth) };
+                    if result == Some(!is_and) {
+                        break;
+                    }
+                }
+                Ok(result.into())
+            }
+            Expr::Coalesce(operands) => {
+                for operand in operands {
+                    let found = value(operand, row, frame, reader).await?;
+                    if !found.is_null() {
+                        return Ok(found);
+                    }
+                }
+                Ok(Value::Null)
+            }
+            Expr::Case { branches, otherwise } => {
+                for (when, then) in branches {
+                    if value(when, row, frame, reader).await?.is_true()? {
+                        return value(then, row, frame, reader).await;
+                    }
+                }
+                value(otherwise, row, frame, reader).await
+            }
+            Expr::CaseOf { operand, branches, otherwise } => {
+                let operand = value(operand, row, frame, reader).await?;
+                for (when, then) in branches {
+                    let other = value(&when.value, row, frame, reader).await?;
+                    if when.compare(&frame.context, &operand, &other)? == Some(true) {
+                        return value(then, row, frame, reader).await;
+                    }
+                }
+                value(otherwise, row, frame, reader).await
+            }
+            _ => {
+                let (rest, inputs) = split(expr, row.len());
+                let mut wider = row.to_vec();
+                wider.extend(all(&inputs, row, frame, reader).await?);
+                rest.eval(&frame.scope(), &wider)
+            }
+        }
+    }
+    .boxed()
+}
+
+/// Takes the parts whose order matters out of `expr`. The rest reads their values as columns from `width` on.
+fn split(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
+    let (mut rest, mut inputs) = (expr.clone(), Vec::new());
+    rest.rewrite(&mut |part| {
+        let is_input = match part {
+            Expr::Call(..)
+            | Expr::And(_)
+            | Expr::Or(_)
+            | Expr::Coalesce(_)
+            | Expr::Case { .. }
+            | Expr::CaseOf { .. } => true,
+            _ => part.is_volatile() && !part.calls_routine(),
+        };
+        is_input.then(|| {
+            inputs.push(part.clone());
+            Expr::Column(width + inputs.len() - 1)
+        })
+    });
+    (rest, inputs)
+}
+
+/// Runs a call whose arguments are evaluated.
+pub(super) fn call<'a>(
+    callee: &'a Callee,
+    mut arguments: Row,
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<Value, Error>> {
+    async move {
+        match callee {
+            Callee::Routine(call) => Ok(call_result(call, routines::call(call, arguments, run, transaction).await?)),
+            Callee::Domain(check) => {
+                let checked = arguments.swap_remove(0);
+                for DomainCondition { domain, check, value } in check.conditions(&checked) {
+                    let holds = match check {
+                        None => !value.is_null(),
+                        Some((_, condition)) => {
+                            let (condition, row) = (std::slice::from_ref(condition), std::slice::from_ref(value));
+                            values(condition, row, run, transaction).await? != [Value::Bool(false)]
+                        }
+                    };
+                    if !holds {
+                        return Err(domain_violation(&run.context, domain, check.map(|(name, _)| name.as_str())));
+                    }
+                }
+                Ok(checked)
+            }
+            Callee::Subquery { slots, .. } => {
+                for slot in slots {
+                    if let (Slot::Lazy(cell), Prerequisite::Calling(calling)) =
+                        (&run.slots[*slot], &run.plan.prerequisites[*slot])
+                        && cell.get().is_none()
+                    {
+                        let filled = run.slot(&calling.prerequisite, &*run.context.database, transaction).await?;
+                        cell.get_or_init(|| filled);
+                    }
+                }
+                let last = slots.last().ok_or_else(|| Error::internal("a subquery has no slot"))?;
+                Expr::Slot(*last).eval(&run.scope(), &[])
+            }
+        }
+    }
+    .boxed()
+}
+
+/// The slot of a prerequisite that calls routines.
+pub(super) fn slot<'a>(
+    calling: &'a Calling,
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<Slot, Error>> {
+    async move {
+        if calling.timing == Timing::Lazy {
+            return Ok(Slot::Lazy(Arc::default()));
+        }
+        // Errors of the transaction, the connection or the system end the statement whether or not the value is read.
+        let is_fatal =
+            |error: &Error| matches!(error.code.class(), "08" | "40" | "53" | "55" | "57" | "58" | "72" | "XX");
+        match run.prerequisite(&calling.prerequisite, &*run.context.database, transaction).await {
+            Err(error) if calling.timing == Timing::Speculative && !is_fatal(&error) => Ok(Slot::Failed(error)),
+            result => result,
+        }
+    }
+    .boxed()
+}
+
+/// Evaluates stored expressions, such as defaults and checks, for callers that run no plan.
+#[derive(Default)]
+pub(super) struct StoredEvaluator {
+    /// The execution to which its calls belong. It is created by the first call.
+    run: Option<Box<Run>>,
+}
+
+impl StoredEvaluator {
+    pub(super) async fn value(
+        &mut self,
+        expr: &Expr,
+        row: &[Value],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Value, Error> {
+        if !context.catalog.has_routines() || !expr.calls_routine() {
+            return expr.eval(&Scope::of(context), row);
+        }
+        let run = match &mut self.run {
+            Some(run) => run,
+            empty => empty.insert(Box::new(execution_in(context)?)),
+        };
+        Box::pin(value(expr, row, &Frame::new(run), &mut Reader::Direct(transaction))).await
+    }
+}
+
+/// The execution of a trivial query in `context`.
+fn execution_in(context: &StatementContext) -> Result<Run, Error> {
+    let parsed = parse_in("SELECT 1", None)?;
+    Ok(Run {
+        plan: Arc::new(Plan::new(&parsed[0], &context.catalog, context, &[], &[])?),
+        context: context.clone(),
+        parameters: Vec::new(),
+        slots: Vec::new(),
+        work_memory: STORED_WORK_MEMORY,
+        commits: false,
+        engine: Arc::new(super::relational::NoEngine),
+        materialized: Default::default(),
+        profile: None,
+    })
+}
