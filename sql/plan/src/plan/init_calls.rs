@@ -121,15 +121,12 @@ impl Binder<'_> {
             }
             return;
         }
-        let is_certain = is_conjunct && guards.is_empty();
+        let (is_certain, is_outermost) = (is_conjunct && guards.is_empty(), self.outer.is_empty());
+        let may_run_first =
+            |callee: &Callee| matches!(callee, Callee::Subquery { has_effects, .. } if !has_effects || is_outermost);
         condition.rewrite(&mut |part| match part {
             _ if !part.calls_routine() => Some(part.clone()),
-            Expr::Call(callee, _)
-                if is_certain
-                    && matches!(**callee, Callee::Subquery { has_effects, .. } if !has_effects || self.outer.is_empty()) =>
-            {
-                self.eager_subquery(callee)
-            }
+            Expr::Call(callee, _) if is_certain && may_run_first(callee) => self.eager_subquery(callee),
             _ if is_row_independent(part) => Some(self.evaluated_first(match guards {
                 [] => part.clone(),
                 _ => Expr::Case {

@@ -390,7 +390,7 @@ impl Binder<'_> {
         Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, ty) })
     }
 
-    /// If `call` is bound to a routine: its name as the session would write it, and the type of each positional argument.
+    /// If `call` is bound to a routine: its name for the session, and the type of each positional argument.
     pub(super) fn called_routine(&self, call: &ast::Function, mut bound: &Expr) -> Option<(String, Vec<Type>)> {
         let (resolved, arguments) = loop {
             bound = match bound {

@@ -208,7 +208,7 @@ impl Optimizer<'_, '_> {
         Ok(self.arrange(plan, &branch.output))
     }
 
-    /// `conditions` have no subqueries. Those that call routines only guide the choice of an index, and are not checked.
+    /// `conditions` have no subqueries. Any with a call only guides the choice of an index, and is not checked.
     fn plan_scan(&mut self, access: &Access, columns: &[Id], conditions: &[Expr], need: &Need<'_>) -> Option<Physical> {
         let order = self.order_within(need.order, &columns.iter().copied().collect());
         let used = &need.columns | &self.uses(conditions.iter().chain(order.iter().map(|key| &key.expr)));
