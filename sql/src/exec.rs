@@ -13,6 +13,7 @@ mod cursor_rows;
 pub(crate) mod ddl;
 pub(crate) mod ddl_scope;
 pub(crate) mod deferred;
+pub(crate) mod evaluate;
 mod frame;
 mod index_build;
 mod index_reader;
@@ -29,6 +30,7 @@ mod pushdown;
 mod reader;
 mod referential_actions;
 pub mod relational;
+mod routines;
 mod row_limits;
 mod row_writer;
 mod select;
@@ -132,6 +134,7 @@ impl Run {
         transaction: &mut dyn Transaction,
     ) -> Result<Slot, Error> {
         match self.prerequisite(prerequisite, database, transaction).await {
+            result if matches!(prerequisite, Prerequisite::Calling(_)) => result,
             Err(error) if matches!(error.code.class(), "21" | "22") => Ok(Slot::Failed(error)),
             result => result,
         }
@@ -152,6 +155,7 @@ impl Run {
                 }
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
+            Prerequisite::Calling(calling) => return evaluate::slot(calling, self, transaction).await,
             Prerequisite::Unused => Value::Null,
             Prerequisite::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
             Prerequisite::List(select, element) => {

@@ -287,6 +287,10 @@ impl EvalContext for StatementContext {
         Ok(number.into())
     }
 
+    fn call_routine(&self, call: &crate::context::RoutineCall, arguments: Vec<Value>) -> Result<Vec<Value>, Error> {
+        super::routines::call_without_tables(call, arguments, self)
+    }
+
     fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
         self.remembered.coordination.call(call, &*self.rights()?)
     }

@@ -76,6 +76,8 @@ pub enum Prerequisite {
     Rows(Box<SelectPlan>),
     /// A data-modifying CTE; the slot gets the rows of its RETURNING.
     Part(Box<super::parts::Part>),
+    /// Another prerequisite, which calls user-defined routines.
+    Calling(Box<super::init_calls::Calling>),
     /// `txid_current()`.
     TxidCurrent,
     /// `txid_status(expr)`.
@@ -103,6 +105,8 @@ pub struct Binder<'a> {
     pub(super) is_top_level: bool,
     /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
     pub(super) returned_xmax: Option<Expr>,
+    /// The routines that are called.
+    pub routines: Vec<Arc<crate::catalog::Routine>>,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
     pub(super) names: NameLookups,
@@ -156,6 +160,7 @@ impl<'a> Binder<'a> {
             repeated_tables: Vec::new(),
             is_top_level: false,
             returned_xmax: None,
+            routines: Vec::new(),
             sequences: Vec::new(),
             names: NameLookups::default(),
             shows_catalog: false,
@@ -462,6 +467,9 @@ impl<'a> Binder<'a> {
             let typed = binder.expression(expr)?;
             let clause = binder.level.scope.clause;
             let mut bound = binder.condition(typed, clause.name()).map_err(|error| binder.locate(error, expr))?;
+            if matches!(clause, Clause::Where | Clause::Join) {
+                binder.hoist_calls(&mut bound);
+            }
             if clause == Clause::Where {
                 binder.look_up_by_ctid(&mut bound)?;
             }

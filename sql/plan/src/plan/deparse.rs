@@ -244,6 +244,7 @@ impl Printer<'_> {
     fn call(&mut self, call: &ast::Function, bound: &Expr, result: &Type) -> Option<String> {
         let name = fold(call.name.0.last()?.as_ident()?);
         let FunctionArguments::List(list) = &call.args else { return Some(name.to_uppercase()) };
+        let routine = self.binder.called_routine(call, bound);
         let positional = list.args.iter().map(|argument| match argument {
             ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
             _ => None,
@@ -251,6 +252,9 @@ impl Printer<'_> {
         let Some(arguments) = positional.collect::<Option<Vec<_>>>().map(Vec::into_iter) else {
             return Some(call.to_string().replace("VARIADIC => ", "VARIADIC "));
         };
+        if let Some((name, types)) = routine {
+            return Some(format!("{name}({})", self.list(arguments.zip(&types))?));
+        }
         Some(match bound {
             // In an ICU collation these two are bound as a function of one sort key.
             Expr::Function(function, _) if !matches!(&name[..], "greatest" | "least") => {

@@ -59,12 +59,13 @@ impl Binder<'_> {
                 ..
             }
             | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
-                let name = self.function_name(name)?;
+                let name = self.called_name(name)?;
                 self.function_source(&name, args, alias.as_ref(), *with_ordinality)
             }
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
                 let arrays = array_exprs.iter().map(|array| FunctionArg::Unnamed(FunctionArgExpr::Expr(array.clone())));
-                self.function_source("unnest", &arrays.collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
+                let name = super::routine_lookup::FunctionName::built_in("unnest");
+                self.function_source(&name, &arrays.collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
                 let mut plan = self.query(subquery)?;

@@ -362,7 +362,7 @@ impl Binder<'_> {
                 );
                 return Err(self.locate(error, expr));
             }
-            Ok(Some(bound))
+            Ok(Some(self.evaluated_first(bound)))
         };
         Ok((count(limit.or(fetch), Clause::Limit)?, count(offset, Clause::Offset)?))
     }

@@ -528,10 +528,12 @@ impl Binder<'_> {
             }
             None => None,
         };
-        let of_rows = |expr: &Expr| expr.is_relational();
+        let has_calls = !self.routines.is_empty();
+        let of_rows = |expr: &Expr| expr.is_relational() || (has_calls && expr.calls_routine());
         if others.sources.len() > 1
             || self.level.uses_key()
             || filter.iter().chain(new_row.iter().flatten()).any(of_rows)
+            || returning.iter().flat_map(|it| &it.output).any(of_rows)
         {
             return self.change_found(table, others, filter, new_row, returning);
         }

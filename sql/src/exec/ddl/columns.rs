@@ -3,12 +3,12 @@
 use super::Editor;
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
+use crate::exec::evaluate::StoredEvaluator;
 use crate::exec::old_rows::contains_nulls;
 use crate::exec::row_limits;
 use crate::format::{FormatSettings, encode_text};
 use crate::parse::ddl::{ColumnChange, ColumnDefinition, Filling, Generated, SequenceOptions};
 use crate::parse::stored;
-use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
 
 fn column_error(code: SqlState, table: &Table, column: &str, what: &str) -> Error {
@@ -87,7 +87,7 @@ impl Editor<'_> {
         if default.is_volatile() || column.generated.is_some() || column.domain.is_some() {
             return self.rewrite(table, &[(position, default)]).await.map(|()| true);
         }
-        let mut value = default.eval(&Scope::of(&self.context), &[])?;
+        let mut value = StoredEvaluator::default().value(&default, &[], &self.context, self.transaction).await?;
         row_limits::round_wide_numbers(std::slice::from_mut(&mut value), self.semantics);
         row_limits::check_value(column, &value, self.context.database.feature_level())?;
         if !value.is_null() {

@@ -96,7 +96,7 @@ impl Editor<'_> {
                 {
                     true
                 }
-                _ => before.routine(id).is_some(),
+                _ => false,
             };
             if is_stale && column.is_none_or(|column| edge.referenced.part == Part::Column(column)) {
                 return Err(Error::unsupported(
@@ -177,12 +177,13 @@ impl Editor<'_> {
         before: &Catalog,
         renamed: impl IntoIterator<Item = u32>,
     ) -> Result<(), Error> {
+        let renamed = Vec::from_iter(renamed);
+        self.follow_routine_names(before, &renamed)?;
         let after = self.catalog();
         let new_name = |Name { is_function, schema, name }: Name<'_>| {
             let old = before.stored_type(schema, name).filter(|_| !is_function)?;
             Some(after.type_by_oid(old.oid())?.stored_name()).filter(|new| *new != old.stored_name())
         };
-        let renamed = Vec::from_iter(renamed);
         for (old, new) in renamed.iter().filter_map(|id| before.object(*id).zip(after.object(*id))) {
             if (old.name(), old.schema()) != (new.name(), new.schema()) {
                 self.refuse_stale_names(before, old.id(), None)?;

@@ -153,6 +153,7 @@ impl Editor<'_> {
         }
         // The body may call the routine itself.
         self.store(Description::Routine(Box::new(routine.clone())));
+        self.refuse_captured_calls(&routine)?;
         self.validate_body(&routine)?;
         self.renew_dependents(routine.id)
     }
