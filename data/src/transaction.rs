@@ -331,8 +331,16 @@ impl Transaction for SessionTransaction {
             self.database.optimism.note_conflict();
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
+        self.set_lock_timeout(options.lock_timeout);
+    }
+
+    fn set_lock_timeout(&mut self, timeout: Option<Duration>) {
         let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
-        self.txn.set_lock_limit(options.lock_timeout.map_or(otherwise, LockLimit::Given));
+        self.txn.set_lock_limit(timeout.map_or(otherwise, LockLimit::Given));
+    }
+
+    fn renew_view(&mut self) -> Option<DetachedView> {
+        self.begin_nested_view()
     }
 
     async fn end_statement(&mut self) -> Result<(), Error> {
@@ -643,7 +651,10 @@ impl Transaction for SessionTransaction {
 
     fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
         let mark = WriteMark::unique();
-        let prefix = |id: &u32| Bytes::copy_from_slice(&quorate_sql::key::storage_prefix(*id));
+        let prefix = |id: &u32| match *id {
+            WriteMark::ALL_STORAGE => Bytes::new(),
+            id => Bytes::copy_from_slice(&quorate_sql::key::storage_prefix(id)),
+        };
         self.txn.mark(mark.0, storage_ids.iter().map(prefix).collect());
         mark
     }

@@ -346,6 +346,7 @@ impl Conversation {
             let Some(mut batch) = self.io.drive(rows.next(&mut self.session, left)).await? else {
                 return Ok(Progress::Complete);
             };
+            self.report_notices();
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
             for (at, column) in rows.columns().iter().enumerate() {
                 if matches!(column.ty, Type::Regclass | Type::Regtype) && !formats.is_binary(at) {

@@ -9,7 +9,7 @@ use pgwire::messages::copy::{CopyInResponse, CopyOutResponse};
 use pgwire::messages::response::{ErrorResponse, NoticeResponse, NotificationResponse};
 use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{Column, CommandTag, CopyFormat, Notice, Notification, TransactionStatus};
+use quorate_sql::session::{Column, CommandTag, CopyFormat, NoticeMessage, Notification, TransactionStatus};
 
 use crate::message::Formats;
 
@@ -195,6 +195,11 @@ pub fn error(error: &Error, severity: Severity, out: &mut BytesMut) {
         Severity::Error => "ERROR",
         Severity::Fatal => "FATAL",
     };
+    put(&ErrorResponse::new(report_fields(error, severity)), out);
+}
+
+/// The fields of an ErrorResponse or a NoticeResponse.
+fn report_fields(error: &Error, severity: &str) -> Vec<(u8, String)> {
     let mut fields = vec![
         (b'S', severity.to_string()),
         (b'V', severity.to_string()),
@@ -213,21 +218,17 @@ pub fn error(error: &Error, severity: Severity, out: &mut BytesMut) {
     ];
     fields.extend(optional.into_iter().filter_map(|(letter, value)| Some((letter, value.clone()?))));
     fields.extend(error.position.map(|position| (b'P', position.to_string())));
+    if let Some((query, position)) = &error.internal_position {
+        fields.extend([(b'p', position.to_string()), (b'q', query.clone())]);
+    }
     // PostgreSQL's function that says so is what drivers recognise the error by.
     fields.extend(error.is_changed_result().then(|| (b'R', "RevalidateCachedQuery".to_string())));
-    put(&ErrorResponse::new(clean(fields)), out);
+    clean(fields)
 }
 
 /// NoticeResponse.
-pub fn notice(notice: &Notice, out: &mut BytesMut) {
-    let mut fields = vec![
-        (b'S', notice.severity.to_string()),
-        (b'V', notice.severity.to_string()),
-        (b'C', notice.code.to_string()),
-        (b'M', notice.message.to_string()),
-    ];
-    fields.extend(notice.hint.as_ref().map(|hint| (b'H', hint.to_string())));
-    put(&NoticeResponse::new(clean(fields)), out);
+pub fn notice(notice: &NoticeMessage, out: &mut BytesMut) {
+    put(&NoticeResponse::new(report_fields(&notice.fields, notice.severity)), out);
 }
 
 /// NotificationResponse.

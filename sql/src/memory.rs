@@ -471,6 +471,14 @@ impl Transaction for MemoryTransaction {
         std::mem::swap(&mut self.view, view.downcast_mut().expect("it was detached here"));
     }
 
+    fn renew_view(&mut self) -> Option<DetachedView> {
+        self.begin_nested_view()
+    }
+
+    fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
+        self.lock_timeout = timeout;
+    }
+
     async fn lock_range(&mut self, _: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         let if_locked = if wait { IfLocked::Wait } else { IfLocked::Fail };
         self.lock(range, RowLock { shared: true, if_locked }).await.map(drop)

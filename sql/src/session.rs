@@ -38,7 +38,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-pub use crate::answer::{Column, CommandTag, Notice};
+pub use crate::answer::{Column, CommandTag, Notice, NoticeMessage};
 pub use crate::board::Termination;
 pub use crate::cancel::{CancelHandle, Timer};
 pub use crate::coordination::Notification;
@@ -269,17 +269,11 @@ impl Session {
     }
 
     /// Notices since the last call, to be sent before the end of the answer.
-    pub fn notices(&mut self) -> Vec<Notice> {
+    pub fn notices(&mut self) -> Vec<NoticeMessage> {
         let mut notices = std::mem::take(&mut self.notices);
         notices.append(&mut self.remembered.coordination.warnings());
-        if !notices.is_empty() {
-            match self.settings.get("client_min_messages").as_deref() {
-                Some("warning") => notices.retain(|notice| notice.severity == "WARNING"),
-                Some("error" | "fatal" | "panic") => notices.clear(),
-                _ => {}
-            }
-        }
-        notices
+        notices.retain(|notice| self.settings.view().shows_notice(notice.severity));
+        notices.into_iter().map(NoticeMessage::from).collect()
     }
 
     /// Forgets a cancel request that came for what ran before.

@@ -26,6 +26,8 @@ pub(super) struct WeakIsolation {
     /// See [`StatementOptions::locks_tables`].
     locks_tables: bool,
     pub(super) read_view: ReadView,
+    /// When the running statement's views take a global read snapshot.
+    statement_cut: CutAt,
     /// Sets that the transaction's own snapshot has caught up with since the statement began, or last waited.
     pub(super) caught_up: Vec<SetId>,
     /// The last set in which the running statement has locked rows.
@@ -77,6 +79,7 @@ impl SessionTransaction {
                 alone,
                 locks_tables,
                 read_view,
+                statement_cut: cut,
                 caught_up: Vec::new(),
                 locked_in: None,
                 has_adopted: false,
@@ -85,12 +88,20 @@ impl SessionTransaction {
         }
         let Some(weak) = &mut self.weak else { return };
         weak.caught_up.clear();
-        weak.locked_in = None;
+        (weak.locked_in, weak.statement_cut) = (None, cut);
         (weak.alone, weak.locks_tables, weak.before) = (alone, locks_tables, (self.pending.clone(), self.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
             weak.read_view = ReadView::new(&mut self.txn, cut);
             self.adopt(self.database.known());
         }
+    }
+
+    /// See [`quorate_sql::storage::Transaction::renew_view`].
+    pub(super) fn begin_nested_view(&mut self) -> Option<DetachedView> {
+        let weak = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted)?;
+        weak.caught_up.clear();
+        let fresh = ReadView::new(&mut self.txn, weak.statement_cut);
+        Some(Box::new(std::mem::replace(&mut weak.read_view, fresh)))
     }
 
     /// Adopts a newer catalog, unless it changes something that the transaction depends on. Returns whether the

@@ -6,6 +6,7 @@
 
 mod described;
 mod known;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,6 +19,7 @@ use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
 pub use described::Described;
 use known::{KNOWN, Kind, LEVELS, find};
 pub use known::{SERVER_VERSION, needs_superuser};
+pub use shared::{AppliedClauses, SharedSettings};
 
 /// What is said of the current transaction: it ends with that, however it is said, and RESET ALL leaves it alone.
 const OF_TRANSACTION: [&str; 3] = ["transaction_deferrable", "transaction_isolation", "transaction_read_only"];
@@ -142,6 +144,28 @@ impl View {
         self.0.texts.get("check_function_bodies").is_none_or(|value| value == "on")
     }
 
+    /// Whether both are copies of one view.
+    pub fn is_same(&self, other: &View) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Whether the transaction, or the next one, is read-only.
+    pub fn read_only(&self) -> bool {
+        self.0.read_only.unwrap_or(self.0.read_only_default)
+    }
+
+    /// Whether `client_min_messages` lets a notice of this severity through.
+    pub fn shows_notice(&self, severity: &str) -> bool {
+        let least = match self.0.texts.get("client_min_messages").map_or("notice", String::as_str) {
+            level if level.starts_with("debug") => 0,
+            "log" => 1,
+            "info" | "notice" => 2,
+            "warning" => 3,
+            _ => 4,
+        };
+        ["DEBUG", "LOG", "NOTICE", "WARNING"].iter().position(|it| *it == severity).is_none_or(|rank| rank >= least)
+    }
+
     /// `partial_results`.
     pub fn partial_results(&self) -> bool {
         self.0.partial_results
@@ -227,6 +251,7 @@ impl Wishes {
 /// What the settings of a transaction were at one moment, to go back to; cheap to make.
 #[derive(Clone, Debug)]
 pub struct Mark {
+    initial: Arc<Values>,
     pending: Arc<Values>,
     current: Arc<Values>,
 }
@@ -295,8 +320,8 @@ impl Settings {
         }
     }
 
-    /// `None` restores the session's initial value.
-    fn set_text(&mut self, scope: SetScope, name: &str, text: Option<&str>) -> Result<(), Error> {
+    /// SET with the value as one text. `None` restores the session's initial value. Errors: as [`Settings::set`].
+    pub fn set_text(&mut self, scope: SetScope, name: &str, text: Option<&str>) -> Result<(), Error> {
         let change = |values: &mut Arc<Values>, initial: &Values| match text {
             None => Arc::make_mut(values).reset(name, initial),
             Some(text) => Arc::make_mut(values).set(name, text),
@@ -451,7 +476,7 @@ impl Settings {
 
     /// The settings as they are now, for [`Settings::restore`].
     pub fn mark(&self) -> Mark {
-        Mark { pending: self.pending.clone(), current: self.current.clone() }
+        Mark { initial: self.initial.clone(), pending: self.pending.clone(), current: self.current.clone() }
     }
 
     /// Takes back what was set since the mark, in the same transaction.

@@ -282,6 +282,15 @@ pub trait Transaction: Send {
     async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error>;
     /// Exchanges what [`Self::detach_view`] gave with the moment that the transaction sees.
     fn swap_view(&mut self, view: &mut dyn Any);
+    /// At READ COMMITTED, before a statement inside a routine: begins a new read view, and returns the previous one
+    /// for [`Self::swap_view`]. `None` at the other levels.
+    fn renew_view(&mut self) -> Option<DetachedView> {
+        None
+    }
+    /// Replaces [`StatementOptions::lock_timeout`] for the rest of the statement.
+    fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
+        let _ = timeout;
+    }
     /// Locks all rows of a range, there or not, against writers. 55P03 if they are not free and it may not `wait`.
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
     /// Declares, before anything is read, that the transaction will only read. Then it may get a snapshot that no writer can spoil.

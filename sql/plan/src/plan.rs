@@ -24,12 +24,15 @@ pub mod past;
 pub mod portable;
 pub mod pushdown;
 pub mod relational;
+pub mod routine_call;
+pub mod routine_result;
 pub mod select;
 pub mod series;
 pub mod system_lookup;
 pub mod target;
 pub mod upsert;
 pub mod values;
+pub mod variables;
 pub mod write;
 
 mod aggregates;
@@ -72,9 +75,12 @@ use std::time::Instant;
 use binder::{Binder, Prerequisite};
 use choice::UsedStatistics;
 use effects::Effects;
+use expression::Expr;
 use merge::MergePlan;
 use optimizer::{Executor, Optimizer};
+use routine_call::RoutineCall;
 use select::SelectPlan;
+use variables::{NestedPlan, RoutineScope};
 use write::{ChangePlan, CopyInPlan, InsertPlan};
 
 use crate::answer::Column;
@@ -95,6 +101,10 @@ pub struct Plan {
     pub analyze: Option<explain::Explanation>,
     /// The query of CREATE TABLE AS or SELECT INTO, whose body is a utility.
     pub table_query: Option<Box<SelectPlan>>,
+    /// The procedure and the arguments of CALL, whose body is a utility.
+    pub call: Option<(Arc<RoutineCall>, Vec<Expr>)>,
+    /// Set for a statement inside a routine.
+    pub nested: Option<Box<NestedPlan>>,
     /// The types of its parameters.
     pub parameters: Vec<Type>,
     /// The columns of its result; `None` if it has none.
@@ -192,13 +202,39 @@ impl Plan {
         parameters: &[Option<Type>],
         pasts: &[Arc<dyn Past>],
     ) -> Result<Plan, Error> {
+        Plan::build(parsed, catalog, context, parameters, pasts, None)
+    }
+
+    /// Plans a statement inside a routine. Its parameters are the variables that it uses.
+    ///
+    /// # Errors
+    /// As [`Plan::new`]; 42P13 and 42601 if its rows do not fit the result type.
+    pub fn in_routine(
+        parsed: &Parsed,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        scope: RoutineScope<'_>,
+    ) -> Result<Plan, Error> {
+        Plan::build(parsed, catalog, context, &[], &[], Some(scope))
+    }
+
+    fn build(
+        parsed: &Parsed,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        parameters: &[Option<Type>],
+        pasts: &[Arc<dyn Past>],
+        scope: Option<RoutineScope<'_>>,
+    ) -> Result<Plan, Error> {
         if let Statement::Explain(explain) = &*parsed.statement {
             let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
-            let plan = Plan::new(&inner, catalog, context, parameters, pasts)?;
+            let scope = scope.map(|scope| RoutineScope { result: None, ..scope });
+            let plan = Plan::build(&inner, catalog, context, parameters, pasts, scope)?;
             return Ok(plan.explained(explain.options, began.elapsed(), context));
         }
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
         binder.pasts = pasts;
+        binder.variables = scope.map(|scope| scope.variables);
         binder.resolve_parameter_types()?;
         for clause in parsed.positions.as_of() {
             binder.moment(&clause.moment)?;
@@ -235,15 +271,20 @@ impl Plan {
             other => binder.row_change(other)?.unwrap_or_else(|| Body::Utility(parsed.statement.clone())),
         };
         let mut table_query = create_as::bind(&mut binder, statement)?;
+        let call = if let Statement::Call(call) = statement { Some(binder.bind_call_statement(call)?) } else { None };
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
         let executor = optimizer.executor;
         let table_query = create_as::finish(&mut binder, statement, table_query);
-        let (columns, effects) = (body.columns(), Effects::of(&body, &binder));
+        let columns = call.as_ref().map_or_else(|| body.columns(), |(call, _)| call_columns(call));
+        let nested = scope.map(|scope| binder.nested_plan(&body, scope).map(Box::new)).transpose()?;
+        let effects = Effects::of(&body, &binder);
         Ok(Plan {
             body,
             analyze: None,
             table_query,
+            call,
+            nested,
             effects,
             shared_storage: binder.has_parts().then(|| binder.shared_storage()),
             parameters: binder.parameter_types()?,
@@ -297,6 +338,12 @@ pub fn utility_columns(statement: &Statement) -> Option<Arc<[Column]>> {
         }
         _ => None,
     }
+}
+
+/// The row that CALL returns, if the procedure has output parameters.
+fn call_columns(call: &RoutineCall) -> Option<Arc<[Column]>> {
+    let columns = call.columns.iter().map(|(name, ty)| Column::plain(name, ty.clone()));
+    call.routine.outputs().next().map(|_| columns.collect())
 }
 
 fn copy_plan(binder: &mut Binder<'_>, copy: &Copy) -> Result<Body, Error> {

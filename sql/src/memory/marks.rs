@@ -1,13 +1,13 @@
-//! Marks of a transaction in memory. Each holds a copy of all writes.
+//! Marks of a transaction in memory, each with a copy of all writes, and the read views of nested statements.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::MemoryTransaction;
+use super::{MemoryTransaction, lock};
 use crate::error::Error;
 use crate::key;
-use crate::storage::WriteMark;
+use crate::storage::{DetachedView, Isolation, WriteMark};
 
 type Writes = BTreeMap<(usize, Bytes), Option<Bytes>>;
 
@@ -20,11 +20,20 @@ pub(super) struct Marked {
 
 impl Marked {
     fn watches(&self, key: &[u8]) -> bool {
-        key::storage_id(key).is_some_and(|id| self.storage_ids.contains(&id))
+        self.storage_ids.contains(&WriteMark::ALL_STORAGE)
+            || key::storage_id(key).is_some_and(|id| self.storage_ids.contains(&id))
     }
 }
 
 impl MemoryTransaction {
+    pub(super) fn begin_nested_view(&mut self) -> Option<DetachedView> {
+        if self.isolation != Some(Isolation::ReadCommitted) || self.past.is_some() {
+            return None;
+        }
+        let now = lock(&self.database.state).clock;
+        Some(Box::new(self.view.replace(now)))
+    }
+
     pub(super) fn add_mark(&mut self, storage_ids: &[u32]) -> WriteMark {
         let (mark, writes, log_length) = (WriteMark::unique(), self.writes.clone(), self.log.len());
         self.marks.push(Marked { mark, storage_ids: storage_ids.to_vec(), writes, log_length });

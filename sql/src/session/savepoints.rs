@@ -31,11 +31,7 @@ pub(super) struct Savepoint {
 
 /// Whether nothing but the end of its transaction is left after an error.
 pub(super) fn ends_transaction(error: &Error) -> bool {
-    match error.code.class() {
-        "57" => error.code != SqlState::QUERY_CANCELED,
-        "08" => error.code != SqlState::PROTOCOL_VIOLATION,
-        class => matches!(class, "40" | "58" | "XX"),
-    }
+    error.ends_transaction()
 }
 
 impl Session {

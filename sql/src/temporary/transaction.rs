@@ -75,7 +75,8 @@ impl TemporaryTransaction {
 
     fn marked(&self, mark: Option<WriteMark>, key: &[u8]) -> Option<&Snapshot> {
         let id = temporary_storage(key)?;
-        self.marks.iter().find(|(own, ids, _)| Some(*own) == mark && ids.contains(&id)).map(|(.., snapshot)| snapshot)
+        let watches = |ids: &[u32]| ids.contains(&id) || ids.contains(&WriteMark::ALL_STORAGE);
+        self.marks.iter().find(|(own, ids, _)| Some(*own) == mark && watches(ids)).map(|(.., snapshot)| snapshot)
     }
 
     /// The state that a read of this key sees.
@@ -121,6 +122,14 @@ impl Transaction for TemporaryTransaction {
 
     fn swap_view(&mut self, view: &mut dyn Any) {
         self.inner.swap_view(view);
+    }
+
+    fn renew_view(&mut self) -> Option<DetachedView> {
+        self.inner.renew_view()
+    }
+
+    fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
+        self.inner.set_lock_timeout(timeout);
     }
 
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
@@ -308,7 +317,8 @@ impl Transaction for TemporaryTransaction {
     }
 
     fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
-        let (temporary, stored): (Vec<u32>, Vec<u32>) = storage_ids.iter().partition(|id| IDS.contains(id));
+        let (mut temporary, stored): (Vec<u32>, Vec<u32>) = storage_ids.iter().partition(|id| IDS.contains(id));
+        temporary.extend(stored.iter().find(|id| **id == WriteMark::ALL_STORAGE));
         let mark = self.inner.mark(&stored);
         if !temporary.is_empty() {
             let snapshot = self.state().current.clone();

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::Deref;
 
+use crate::error::{Error, ErrorFields, SqlState};
 use crate::types::Type;
 
 /// A result column as RowDescription shows it.
@@ -72,4 +74,29 @@ pub struct Notice {
     pub message: Cow<'static, str>,
     /// What to do about it, where there is something.
     pub hint: Option<Cow<'static, str>>,
+}
+
+/// A notice as the client gets it. It can have all the fields of an error, which are reached through `Deref`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NoticeMessage {
+    /// `DEBUG`, `LOG`, `INFO`, `NOTICE` or `WARNING`.
+    pub severity: &'static str,
+    /// The code, the text and the optional fields.
+    pub fields: Error,
+}
+
+impl Deref for NoticeMessage {
+    type Target = ErrorFields;
+
+    fn deref(&self) -> &ErrorFields {
+        &self.fields
+    }
+}
+
+impl From<Notice> for NoticeMessage {
+    fn from(notice: Notice) -> NoticeMessage {
+        let mut fields = Error::new(SqlState::parse(notice.code).unwrap_or(SqlState::WARNING), notice.message);
+        fields.hint = notice.hint.map(Cow::into_owned);
+        NoticeMessage { severity: notice.severity, fields }
+    }
 }

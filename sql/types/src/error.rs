@@ -211,6 +211,10 @@ pub struct ErrorFields {
     pub data_type: Option<String>,
     /// Constraint concerned.
     pub constraint: Option<String>,
+    /// The text of a routine's statement, and the 1-based character in it at which the error lies.
+    pub internal_position: Option<(String, u32)>,
+    /// A routine raised it, so its code says nothing about the state of the transaction.
+    pub is_raised: bool,
 }
 
 /// A failed statement, ready to be sent to a client. Its fields are those of [`ErrorFields`].
@@ -248,7 +252,17 @@ impl Error {
             column: None,
             data_type: None,
             constraint: None,
+            internal_position: None,
+            is_raised: false,
         }))
+    }
+
+    /// An error that a routine raises, with any code.
+    #[cold]
+    pub fn raised(code: SqlState, message: impl Into<String>) -> Self {
+        let mut error = Self::new(code, message);
+        error.is_raised = true;
+        error
     }
 
     /// Something PostgreSQL can do and this product cannot (0A000): `CREATE INDEX is not supported`. `hint` says what to do
@@ -338,9 +352,21 @@ impl Error {
         self
     }
 
-    /// Adds the context in which the engine met the error.
+    /// Adds a line of context. The innermost comes first.
     pub fn with_context(mut self, context: impl Into<String>) -> Self {
-        self.context = Some(context.into());
+        let line = context.into();
+        self.context = Some(match self.context.take() {
+            Some(inner) => inner + "\n" + &line,
+            None => line,
+        });
+        self
+    }
+
+    /// Makes its position refer to `query`, which the client did not send. `prefix` characters were parsed before it.
+    pub fn within_query(mut self, query: &str, prefix: u32) -> Self {
+        if let Some(position) = self.position.take() {
+            self.internal_position.get_or_insert_with(|| (query.to_owned(), position.saturating_sub(prefix).max(1)));
+        }
         self
     }
 
@@ -387,7 +413,17 @@ impl Error {
     /// Whether the transaction is certainly not committed and may succeed when it is run again as it was: 40001 only.
     /// 40003 is not: it may have been committed.
     pub fn is_retryable(&self) -> bool {
-        self.code == SqlState::SERIALIZATION_FAILURE
+        self.code == SqlState::SERIALIZATION_FAILURE && !self.is_raised
+    }
+
+    /// Whether the transaction can only be rolled back as a whole after it.
+    pub fn ends_transaction(&self) -> bool {
+        match self.code.class() {
+            _ if self.is_raised => false,
+            "57" => self.code != SqlState::QUERY_CANCELED,
+            "08" => self.code != SqlState::PROTOCOL_VIOLATION,
+            class => matches!(class, "40" | "58" | "XX"),
+        }
     }
 }
 
@@ -415,6 +451,21 @@ mod tests {
         for code in [SqlState::STATEMENT_COMPLETION_UNKNOWN, SqlState::DEADLOCK_DETECTED, SqlState::SYSTEM_ERROR] {
             assert!(!Error::new(code, "x").is_retryable(), "{code}");
         }
+    }
+
+    #[test]
+    fn a_raised_code_says_nothing_about_the_transaction() {
+        for code in [SqlState::SERIALIZATION_FAILURE, SqlState::CONNECTION_FAILURE, SqlState::INTERNAL_ERROR] {
+            assert!(Error::new(code, "x").ends_transaction(), "{code}");
+            assert!(!Error::raised(code, "x").ends_transaction() && !Error::raised(code, "x").is_retryable(), "{code}");
+        }
+    }
+
+    #[test]
+    fn a_position_in_a_nested_statement_becomes_internal() {
+        let error = Error::syntax("x").at(9).within_query("a + b", 7).with_context("inner").with_context("outer");
+        assert_eq!((error.position, &error.internal_position), (None, &Some(("a + b".to_owned(), 2))));
+        assert_eq!(error.context.as_deref(), Some("inner\nouter"));
     }
 
     #[test]

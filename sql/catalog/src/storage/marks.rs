@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct WriteMark(pub u64);
 
 impl WriteMark {
+    /// Among the storage ids of a mark, this stands for all.
+    pub const ALL_STORAGE: u32 = u32::MAX;
+
     /// A name that no other mark of this process has.
     pub fn unique() -> WriteMark {
         static NEXT: AtomicU64 = AtomicU64::new(1);

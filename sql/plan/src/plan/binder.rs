@@ -18,9 +18,10 @@ use super::names::{NameLookups, as_table};
 use super::select::SelectPlan;
 use super::similar::column_hint;
 use super::target::is_unambiguous;
+use super::variables::{UsedRelation, UsedVariable, Variables};
 use super::with::WithQuery;
 use crate::cast::{CastContext, resolve_cast};
-use crate::catalog::{Catalog, Sequence, Table, user_type_of};
+use crate::catalog::{Catalog, Routine, Sequence, Table, user_type_of};
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -68,7 +69,7 @@ pub enum Prerequisite {
     Scalar(Box<SelectPlan>),
     /// A subquery with one column; the slot gets an array.
     List(Box<SelectPlan>, Type),
-    /// A `List` that has become a semi join.
+    /// A `List` that has become a semi join, or the slot of a named relation, whose rows the executor supplies.
     Unused,
     /// Whether a subquery has any row.
     Exists(Box<SelectPlan>),
@@ -105,6 +106,13 @@ pub struct Binder<'a> {
     pub(super) returned_xmax: Option<Expr>,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
+    /// The routines that it calls.
+    pub routines: Vec<Arc<Routine>>,
+    /// The variables of the routine that the statement is in. Stored text does not see them.
+    pub(super) variables: Option<&'a dyn Variables>,
+    /// With `variables`: the variable behind each parameter.
+    pub(super) used_variables: Vec<UsedVariable>,
+    pub(super) used_relations: Vec<UsedRelation>,
     pub(super) names: NameLookups,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
@@ -157,6 +165,10 @@ impl<'a> Binder<'a> {
             is_top_level: false,
             returned_xmax: None,
             sequences: Vec::new(),
+            routines: Vec::new(),
+            variables: None,
+            used_variables: Vec::new(),
+            used_relations: Vec::new(),
             names: NameLookups::default(),
             shows_catalog: false,
             locking: 0,
@@ -269,11 +281,18 @@ impl<'a> Binder<'a> {
         bound
     }
 
-    /// A column by its name, perhaps qualified.
+    /// A column, or a routine's variable, by its name, perhaps qualified.
     ///
     /// # Errors
     /// 42703, 42P01 for an unknown qualifier, 0A000 for a column of an outer query.
     pub fn column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
+        match self.visible_variables() {
+            Some(variables) => self.column_or_variable(variables, parts),
+            None => self.relation_column(parts),
+        }
+    }
+
+    pub(super) fn relation_column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
         let position = parts.first().and_then(|first| self.place_of(first));
         let mut names: Vec<String> = parts.iter().map(fold).collect();
         if matches!(parts, [table, _] if follows_database(table)) {
@@ -334,6 +353,9 @@ impl<'a> Binder<'a> {
             .ok_or_else(|| Error::syntax(format!("syntax error at or near \"{text}\"")))?;
         if number == 0 || number > MAX_PARAMETERS {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")));
+        }
+        if let Some(variables) = self.visible_variables() {
+            return self.numbered_variable(variables, number);
         }
         if self.parameters.len() < number {
             self.parameters.resize(number, None);

@@ -28,7 +28,10 @@ impl Binder<'_> {
     /// Plans INSERT, UPDATE, DELETE or MERGE; `None` for another statement.
     pub(super) fn row_change(&mut self, statement: &Statement) -> Result<Option<Body>, Error> {
         Ok(Some(match statement {
-            Statement::Insert(insert) => Body::Insert(Box::new(self.insert(insert)?)),
+            Statement::Insert(insert) => {
+                let expanded = self.with_expanded_records(insert)?;
+                Body::Insert(Box::new(self.insert(expanded.as_ref().unwrap_or(insert))?))
+            }
             Statement::Update(update) => Body::Change(Box::new(self.update(update)?)),
             Statement::Delete(delete) => Body::Change(Box::new(self.delete(delete)?)),
             Statement::Merge(merge) => Body::Merge(Box::new(self.merge_statement(merge)?)),

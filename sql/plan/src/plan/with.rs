@@ -207,7 +207,7 @@ impl Binder<'_> {
         alias: Option<String>,
     ) -> Result<Option<(Source, Relation)>, Error> {
         let query = self.with.iter().rev().find(|query| name.schema.is_none() && query.name == name.name);
-        let Some(query) = query else { return Ok(None) };
+        let Some(query) = query else { return Ok(self.named_relation(name, alias)) };
         self.refuse_other_past(query.position, name.position)?;
         if query.part.is_some() && query.columns.is_empty() {
             let message = format!("WITH query \"{}\" does not have a RETURNING clause", query.name);

@@ -43,8 +43,20 @@ struct WireError {
 
 /// An error as bytes.
 pub fn encode_error(error: &Error) -> Vec<u8> {
-    let ErrorFields { code, message, detail, hint, position, context, schema, table, column, data_type, constraint } =
-        &**error;
+    let ErrorFields {
+        code,
+        message,
+        detail,
+        hint,
+        position,
+        context,
+        schema,
+        table,
+        column,
+        data_type,
+        constraint,
+        ..
+    } = &**error;
     let rest = [detail, hint, context, schema, table, column, data_type, constraint].map(Clone::clone);
     let wire = WireError { code: code.as_str().to_owned(), message: message.clone(), position: *position, rest };
     // What cannot be encoded reads as damage at the other end, which is an error too.

@@ -6,6 +6,7 @@ pub mod enums;
 pub mod json;
 pub mod network;
 pub mod range;
+pub mod refcursor;
 pub mod reg;
 pub mod tid;
 pub mod timetz;
@@ -116,6 +117,7 @@ const CODECS: &[Codecs] = &[
     reg::CODECS,
     citext::CODECS,
     tid::CODECS,
+    refcursor::CODECS,
 ];
 
 /// The codec of an extended type or an enum.

@@ -67,6 +67,7 @@ extended_types! {
     Int8Range 3926 3927 Range -1 ["int8range"];
     Citext 12000 12001 String -1 ["citext"];
     Tid 27 1010 User 6 ["tid"];
+    Refcursor 1790 2201 User -1 ["refcursor"];
 }
 
 impl Extended {
@@ -87,7 +88,7 @@ impl Extended {
 
     /// Whether SQL can compare, sort and index its values.
     pub fn is_comparable(self) -> bool {
-        !matches!(self, Extended::Json | Extended::JsonPath)
+        !matches!(self, Extended::Json | Extended::JsonPath | Extended::Refcursor)
     }
 
     /// The type of a range's bounds.
