@@ -98,6 +98,9 @@ impl Binder<'_> {
             }
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                 refuse_wildcard_options(options)?;
+                if let Some(fields) = self.variable_fields(name)? {
+                    return fields.iter().try_for_each(|field| self.output_column(field, None, output));
+                }
                 let relation = self.relation_of_wildcard(name)?;
                 for column in 0..self.level.relations[relation].visible_columns().len() {
                     self.whole_column(relation, column, output);

@@ -121,6 +121,7 @@ impl Binder<'_> {
     pub(super) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<Typed, Error> {
         let wanted = self.table_name(name)?;
         let found = self.whole_row(wanted.schema.as_ref(), &wanted.name, wanted.position);
+        let found = found.or_else(|| self.record_variable(name));
         found.ok_or_else(|| self.no_from_entry(&wanted.name).located(wanted.position))
     }
 
