@@ -106,8 +106,6 @@ pub struct Binder<'a> {
     pub(super) is_top_level: bool,
     /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
     pub(super) returned_xmax: Option<Expr>,
-    /// The routines that are called.
-    pub routines: Vec<Arc<crate::catalog::Routine>>,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
     /// The routines that it calls.
@@ -170,7 +168,6 @@ impl<'a> Binder<'a> {
             returned_xmax: None,
             routines: Vec::new(),
             sequences: Vec::new(),
-            routines: Vec::new(),
             variables: None,
             used_variables: Vec::new(),
             used_relations: Vec::new(),

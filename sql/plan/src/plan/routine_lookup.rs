@@ -380,7 +380,7 @@ impl Binder<'_> {
     }
 
     /// The result of a call, checked against its domains. A set is an array of its rows.
-    pub(super) fn routine_result(&mut self, BoundRoutine { call, arguments }: BoundRoutine) -> Result<Typed, Error> {
+    pub(super) fn result_of_call(&mut self, BoundRoutine { call, arguments }: BoundRoutine) -> Result<Typed, Error> {
         let (routine, ty) = (call.routine.clone(), call.result_type.clone());
         let domain_of = |ty: &SignatureType| ty.resolved(self.catalog).and_then(|(_, domain)| domain);
         let domain = domain_of(&routine.result);
@@ -425,7 +425,7 @@ impl Binder<'_> {
         if returns_set {
             self.admit_set_of(&bound.arguments)?;
         }
-        let result = self.routine_result(bound)?;
+        let result = self.result_of_call(bound)?;
         Ok(if returns_set { self.element_of(result.expr, result.ty) } else { result })
     }
 }

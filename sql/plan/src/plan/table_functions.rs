@@ -115,7 +115,7 @@ impl Binder<'_> {
                     }
                     out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
                     let returns_set = bound.call.routine.returns_set;
-                    let Typed { expr, ty, .. } = self.routine_result(bound)?;
+                    let Typed { expr, ty, .. } = self.result_of_call(bound)?;
                     Set { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
                 }
             });
