@@ -1,11 +1,18 @@
 //! CREATE TABLE AS and SELECT INTO: CREATE TABLE with the query's columns, then a streaming INSERT … SELECT.
 
+mod materialized;
+
+use std::sync::Arc;
+
+pub(super) use materialized::fill_view;
+
 use super::{Run, StatementContext, ddl, insert};
 use crate::answer::{CommandTag, Notice};
+use crate::catalog::Table;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::parse::Ddl;
 use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule, Timing};
+use crate::parse::{Ddl, TableName};
 use crate::plan::collation::stored_collation;
 use crate::plan::expression::Expr;
 use crate::plan::select::SelectPlan;
@@ -25,15 +32,7 @@ pub(super) async fn run(
     let earlier = notices.len();
     ddl::run(&statement, false, &run.context, transaction, notices).await?;
     let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
-    // DDL moves the transaction to the newest catalog, while the query was planned and authorized with an earlier one.
-    if run
-        .plan
-        .tables
-        .iter()
-        .any(|used| context.catalog.table_by_id(used.id) != run.context.catalog.table_by_id(used.id))
-    {
-        return Err(Error::retry("a table of the query was changed by a concurrent transaction"));
-    }
+    require_same_tables(run, &context, None)?;
     let is_skipped = notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str());
     if is_skipped && run.plan.effects.writers > 0 {
         let feature = "skipping CREATE TABLE IF NOT EXISTS with a data-modifying statement in WITH";
@@ -42,14 +41,38 @@ pub(super) async fn run(
     if is_skipped || create.query.as_ref().is_some_and(|source| !source.with_data) {
         return Ok(CommandTag::plain(TAG));
     }
+    let count = insert_all(new_table(&create.name, &context)?, query, &context, run, transaction).await?;
+    Ok(CommandTag::counted("SELECT", count))
+}
+
+/// DDL moves the transaction to the newest catalog, while the query was planned and authorized with an earlier one.
+fn require_same_tables(run: &Run, after: &StatementContext, except: Option<u32>) -> Result<(), Error> {
+    let mut used = run.plan.tables.iter().filter(|used| Some(used.id) != except);
+    if used.any(|used| after.catalog.table_by_id(used.id) != run.context.catalog.table_by_id(used.id)) {
+        return Err(Error::retry("a table of the query was changed by a concurrent transaction"));
+    }
+    Ok(())
+}
+
+/// The table that the statement has just created.
+fn new_table<'c>(name: &TableName, context: &'c StatementContext) -> Result<&'c Arc<Table>, Error> {
     let first_on_path = context.search_path()?.effective(&context.catalog, false).into_iter().next();
-    let table =
-        create.name.schema.clone().or(first_on_path).and_then(|it| context.catalog.table(&it, &create.name.name));
-    let table = table.ok_or_else(|| Error::internal("a new table is not in the catalog"))?;
+    let table = name.schema.clone().or(first_on_path).and_then(|schema| context.catalog.table(&schema, &name.name));
+    table.ok_or_else(|| Error::internal("a new table is not in the catalog"))
+}
+
+/// Inserts the rows of the query, and returns their number.
+async fn insert_all(
+    table: &Arc<Table>,
+    query: &SelectPlan,
+    context: &StatementContext,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<u64, Error> {
     let source = InsertSource::Query(Box::new(query.clone()), (0..query.columns.len()).map(Expr::Column).collect());
     let target = context.binder().target(table.clone())?;
-    let plan = InsertPlan { target, source, reads_itself: false, upsert: None, returning: None };
-    Ok(CommandTag::counted("SELECT", insert(&plan, run, transaction, None).await?.count))
+    let plan = InsertPlan { target, source, reads_itself: false, upsert: None, checks: Vec::new(), returning: None };
+    Ok(insert(&plan, run, transaction, None).await?.count)
 }
 
 /// The equivalent plain CREATE TABLE.

@@ -29,6 +29,8 @@ mod views;
 
 use std::sync::Arc;
 
+pub(super) use views::is_promoted_to_temporary;
+
 use super::source::TableRows;
 use super::{Build, StatementContext};
 use crate::answer::Notice;
@@ -37,7 +39,7 @@ use crate::context::EvalContext as _;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
-use crate::parse::ddl::{Change, RelationKind};
+use crate::parse::ddl::Change;
 use crate::plan::access::Access;
 use crate::storage::{ReadExtent, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
@@ -99,14 +101,8 @@ pub(crate) async fn run(
         Change::Routine(statement) => Box::pin(editor.routine_statement(statement)).await?,
         Change::Trigger { table, name, action } => Box::pin(editor.trigger_statement(table, name, action)).await?,
         Change::Policy { table, name, action } => Box::pin(editor.policy_statement(table, name, action)).await?,
-        Change::CreateView(create) => {
-            editor.creation_schema(create.name.schema.as_deref())?;
-            return Err(Error::unsupported(ddl.tag, "Put the query into the application."));
-        }
-        Change::Refresh { name, .. } => {
-            names::of_kind(RelationKind::MaterializedView, name, editor.find(name)?)?;
-            return Err(Error::unsupported(ddl.tag, ""));
-        }
+        Change::CreateView(create) => Box::pin(editor.create_view(create)).await?,
+        Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }
     editor.publish().await?;
     Ok(editor.build)

@@ -1,18 +1,108 @@
 //! Views. A view is a [`Table`] with a query; only a materialized one has rows and indexes.
 
-use super::Table;
-use crate::parse::ddl::{CheckOption, RelationKind};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, PinnedNames, Table};
+use crate::parse::ddl::{CheckOption, RelationKind, TriggerEvent, TriggerTime};
 
 /// The query and options of a view. Its dependencies are those of [`Part::Query`](super::Part::Query).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
+    /// As it was written. Its names have the meaning that `names` gives them.
     pub query: String,
+    pub names: Arc<PinnedNames>,
+    pub updatability: Updatability,
     pub is_materialized: bool,
     /// False for a materialized view WITH NO DATA.
     pub is_populated: bool,
     pub check_option: Option<CheckOption>,
     pub security_barrier: Option<bool>,
     pub security_invoker: Option<bool>,
+}
+
+/// Whether a view is automatically updatable, or the reason why not. Stored by variant index: only append.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Updatability {
+    #[default]
+    NotOneTable,
+    /// It selects from this table or view. Each column has the id of the column there that it shows unchanged.
+    Through {
+        table: u32,
+        columns: Vec<Option<usize>>,
+    },
+    Distinct,
+    GroupBy,
+    Having,
+    SetOperation,
+    With,
+    Limit,
+    Aggregates,
+    WindowFunctions,
+    SetReturningFunctions,
+}
+
+impl Updatability {
+    /// The reason why a command cannot write through the view, as the detail of an error.
+    pub fn obstacle(&self, assigns_columns: bool) -> Option<&'static str> {
+        Some(match self {
+            Self::Through { columns, .. } if !assigns_columns || columns.iter().any(Option::is_some) => return None,
+            Self::Through { .. } => "Views that have no updatable columns are not automatically updatable.",
+            Self::NotOneTable => {
+                "Views that do not select from a single table or view are not automatically updatable."
+            }
+            Self::Distinct => "Views containing DISTINCT are not automatically updatable.",
+            Self::GroupBy => "Views containing GROUP BY are not automatically updatable.",
+            Self::Having => "Views containing HAVING are not automatically updatable.",
+            Self::SetOperation => "Views containing UNION, INTERSECT, or EXCEPT are not automatically updatable.",
+            Self::With => "Views containing WITH are not automatically updatable.",
+            Self::Limit => "Views containing LIMIT or OFFSET are not automatically updatable.",
+            Self::Aggregates => "Views that return aggregate functions are not automatically updatable.",
+            Self::WindowFunctions => "Views that return window functions are not automatically updatable.",
+            Self::SetReturningFunctions => "Views that return set-returning functions are not automatically updatable.",
+        })
+    }
+}
+
+/// The commands that can change a relation.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WritableEvents {
+    pub insert: bool,
+    pub update: bool,
+    pub delete: bool,
+}
+
+impl WritableEvents {
+    /// The result of `pg_relation_is_updatable`.
+    pub fn bits(self) -> i32 {
+        4 * i32::from(self.update) + 8 * i32::from(self.insert) + 16 * i32::from(self.delete)
+    }
+}
+
+impl Catalog {
+    /// The commands that can change a relation, or its column with this id.
+    pub fn writable_events(&self, mut id: u32, column: Option<usize>, with_triggers: bool) -> WritableEvents {
+        let (mut events, mut visited) = (WritableEvents::default(), Vec::new());
+        // The ids of the columns that can still be assigned at this layer; `None` for all.
+        let mut wanted = column.map(|id| vec![id]);
+        while let Some(table) = self.table_by_id(id).filter(|_| !visited.contains(&id)) {
+            visited.push(id);
+            let assigns = wanted.as_ref().is_none_or(|columns| !columns.is_empty());
+            let takes = |event| table.view.is_none() || (with_triggers && table.has_instead_trigger(event));
+            events.insert |= assigns && takes(TriggerEvent::Insert);
+            events.update |= assigns && takes(TriggerEvent::Update);
+            events.delete |= takes(TriggerEvent::Delete);
+            let view = table.view.as_ref().filter(|view| !view.is_materialized);
+            let Some(Updatability::Through { table: below, columns }) = view.map(|view| &view.updatability) else {
+                break;
+            };
+            let is_wanted = |own: &usize| wanted.as_ref().is_none_or(|wanted| wanted.contains(own));
+            wanted = Some((0..columns.len()).filter(is_wanted).filter_map(|own| columns[own]).collect());
+            id = *below;
+        }
+        events
+    }
 }
 
 impl View {
@@ -34,6 +124,11 @@ impl Table {
             Some(view) if view.is_materialized => RelationKind::MaterializedView,
             Some(_) => RelationKind::View,
         }
+    }
+
+    /// Whether an INSTEAD OF trigger takes the place of this command.
+    pub fn has_instead_trigger(&self, event: TriggerEvent) -> bool {
+        self.triggers.iter().any(|trigger| trigger.time == TriggerTime::InsteadOf && trigger.events.contains(&event))
     }
 
     /// False for a plain view.

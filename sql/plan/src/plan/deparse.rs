@@ -9,6 +9,7 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::name_scope::Clause;
 use super::operators::{binary_operator, like_operator, unnested};
+use super::views::print::Layout;
 use crate::catalog::Table;
 use crate::format::{FormatSettings, decode_text, to_text};
 use crate::functions::{BinaryOp, resolve_binary};
@@ -22,7 +23,7 @@ const DEPTH_MAX: usize = 64;
 
 /// How tightly a piece of text holds together.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
-enum Rank {
+pub(super) enum Rank {
     Loose,
     Or,
     And,
@@ -32,21 +33,24 @@ enum Rank {
     Atom,
 }
 
-type Piece = (String, Rank);
+pub(super) type Piece = (String, Rank);
 
-struct Printer<'a> {
-    binder: Binder<'a>,
-    pretty: bool,
+pub(super) struct Printer<'a> {
+    pub(super) binder: Binder<'a>,
+    pub(super) pretty: bool,
+    /// Set for the query of a view, in which no form may be printed as it was written.
+    pub(super) layout: Option<Layout>,
     /// The expression belongs to a domain, whose only column is the keyword VALUE.
-    is_of_domain: bool,
-    depth: usize,
+    pub(super) is_of_domain: bool,
+    pub(super) depth: usize,
 }
 
 impl Binder<'_> {
     /// See [`crate::context::EvalContext::deparse`].
     pub fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> Option<String> {
         let is_of_domain = self.catalog.type_definition(table.id).is_some();
-        let mut printer = Printer { binder: self.over(table, Clause::Check), pretty, is_of_domain, depth: 0 };
+        let mut printer =
+            Printer { binder: self.over(table, Clause::Check), pretty, layout: None, is_of_domain, depth: 0 };
         let expr = parse_expression(text).ok()?;
         let piece = match ty {
             Some(ty) if printer.bind(&expr)?.ty == Type::Unknown => printer.converted(&expr, ty),
@@ -58,6 +62,11 @@ impl Binder<'_> {
 
 fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
     let settings = FormatSettings::default();
+    if *ty == Type::Regclass
+        && let Some(name) = value.as_str().and_then(|oid| binder.context.relation_name(oid.parse().ok()?))
+    {
+        return (format!("'{}'::regclass", name.replace('\'', "''")), Rank::Atom);
+    }
     // Times are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
     let read = value
         .as_str()
@@ -86,16 +95,16 @@ fn operand_type(ty: &Type) -> Type {
 }
 
 impl Printer<'_> {
-    fn bind(&mut self, expr: &ast::Expr) -> Option<Typed> {
+    pub(super) fn bind(&mut self, expr: &ast::Expr) -> Option<Typed> {
         self.binder.expression(expr).ok()
     }
 
     /// As an operand of what needs at least this rank.
-    fn within(&self, (text, rank): Piece, least: Rank) -> String {
+    pub(super) fn within(&self, (text, rank): Piece, least: Rank) -> String {
         if rank == Rank::Atom || (self.pretty && rank >= least) { text } else { format!("({text})") }
     }
 
-    fn operand(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
+    pub(super) fn operand(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
         self.piece(expr).map(|piece| self.within(piece, least))
     }
 
@@ -105,7 +114,7 @@ impl Printer<'_> {
     }
 
     /// With the conversion to `ty` that it gets unasked.
-    fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<Piece> {
+    pub(super) fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<Piece> {
         match self.bind(expr)? {
             Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => {
                 Some(constant(&self.binder, &value, &ty.base()))
@@ -124,14 +133,17 @@ impl Printer<'_> {
         Some(items.collect::<Option<Vec<_>>>()?.join(", "))
     }
 
-    fn piece(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    pub(super) fn piece(&mut self, expr: &ast::Expr) -> Option<Piece> {
+        if self.layout.is_some() {
+            return stacker::maybe_grow(256 << 10, 2 << 20, || self.query_piece(unnested(expr)));
+        }
         self.depth += 1;
         let piece = if self.depth < DEPTH_MAX { self.form(unnested(expr)) } else { None };
         self.depth -= 1;
         piece
     }
 
-    fn form(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    pub(super) fn form(&mut self, expr: &ast::Expr) -> Option<Piece> {
         use ast::Expr as E;
 
         let Typed { expr: bound, ty, .. } = self.bind(expr)?;
@@ -204,11 +216,12 @@ impl Printer<'_> {
             (E::IsTrue(operand), _) => test(self, operand, "TRUE")?,
             (E::IsFalse(operand), _) => test(self, operand, "FALSE")?,
             (E::Function(call), _) => (self.call(call, &bound, &ty)?, Rank::Atom),
+            _ if self.layout.is_some() => return None,
             _ => (expr.to_string(), Rank::Loose),
         })
     }
 
-    fn binary(&mut self, left: &ast::Expr, op: BinaryOp, right: &ast::Expr) -> Option<Piece> {
+    pub(super) fn binary(&mut self, left: &ast::Expr, op: BinaryOp, right: &ast::Expr) -> Option<Piece> {
         let function = resolve_binary(op, &self.bind(left)?.ty, &self.bind(right)?.ty).ok()?;
         let (left, right) = (
             self.converted(left, &operand_type(&function.left))?,

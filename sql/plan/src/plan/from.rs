@@ -1,5 +1,7 @@
 //! The items of FROM: tables, system tables and subqueries. Functions are in [`super::table_functions`].
 
+use std::sync::Arc;
+
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, TableFactor};
 
 use super::access::Access;
@@ -7,11 +9,14 @@ use super::binder::Binder;
 use super::domains::Declaration;
 use super::expression::Expr;
 use super::level::{Relation, RelationColumn};
+use super::needs::On;
+use super::relational::Node;
 use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::parse::{TableName, fold};
+use crate::storage::Past;
 use crate::virtual_tables::Resolved;
 
 impl Relation {
@@ -30,12 +35,21 @@ impl Relation {
             table: table.id,
             columns: table.columns.iter().map(column).collect(),
             named: None,
+            is_pinned: false,
+            overlay: None,
+        }
+    }
+
+    fn shown_columns_mut(&mut self) -> &mut [RelationColumn] {
+        match &mut self.overlay {
+            Some(overlay) => &mut overlay.columns,
+            None => &mut self.columns,
         }
     }
 
     pub(super) fn of_columns(alias: String, columns: impl IntoIterator<Item = impl Into<RelationColumn>>) -> Relation {
         let columns = columns.into_iter().map(Into::into).collect();
-        Relation { alias, schema: None, table: 0, columns, named: None }
+        Relation { alias, schema: None, table: 0, columns, named: None, is_pinned: false, overlay: None }
     }
 }
 
@@ -47,8 +61,10 @@ impl Binder<'_> {
                 name, alias, args: None, sample: None, version: None, with_ordinality: false, ..
             } => {
                 let name = self.table_name(name)?;
-                let (source, mut relation) = self.named_source(&name, alias.as_ref().map(|alias| fold(&alias.name)))?;
-                rename(&mut relation, alias.as_ref())?;
+                let own = alias.as_ref().map_or_else(|| name.name.clone(), |alias| fold(&alias.name));
+                let locked = self.outer.last().map_or(&[][..], |level| &level.locked);
+                let is_locked = locked.iter().any(|of| of.as_ref().is_none_or(|of| *of == own));
+                let (source, relation) = self.named_source(&name, alias.as_ref(), is_locked)?;
                 Ok((source, relation, false))
             }
             TableFactor::Table {
@@ -84,28 +100,99 @@ impl Binder<'_> {
         }
     }
 
-    fn named_source(&mut self, name: &TableName, alias: Option<String>) -> Result<(Source, Relation), Error> {
-        if let Some(found) = self.with_source(name, alias.clone())? {
-            return Ok(found);
+    fn named_source(
+        &mut self,
+        name: &TableName,
+        alias: Option<&ast::TableAlias>,
+        is_locked: bool,
+    ) -> Result<(Source, Relation), Error> {
+        if let Some((source, mut relation)) = self.with_source(name, alias.map(|alias| fold(&alias.name)))? {
+            return rename(&mut relation, alias).map(|()| (source, relation));
         }
-        if let Some(found) = self.past_source(name, alias.as_ref())? {
-            return Ok(found);
-        }
+        let (source, mut relation) = match self.past_source(name)? {
+            Some((Source::Subquery(..) | Source::Relational(_), _)) if is_locked => {
+                return Err(Error::unsupported(
+                    "FOR UPDATE with AS OF SYSTEM TIME",
+                    "Historical rows cannot be locked.",
+                ));
+            }
+            Some(found) => found,
+            None => self.present_source(name, is_locked)?,
+        };
+        self.apply_names(&mut relation, name, alias)?;
+        Ok((source, relation))
+    }
+
+    fn present_source(&mut self, name: &TableName, is_locked: bool) -> Result<(Source, Relation), Error> {
         let found = self.resolve(name)?;
         if let Some(Resolved::System(system)) = found {
             self.shows_catalog = true;
             self.need_system_table(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
-            let mut relation = Relation::of_columns(alias.clone().unwrap_or_else(|| name.name.clone()), columns);
-            relation.schema = if alias.is_none() { Some(system.schema().to_owned()) } else { None };
+            let mut relation = Relation::of_columns(name.name.clone(), columns);
+            relation.schema = Some(system.schema().to_owned());
             return Ok((Source::Virtual(system, Vec::new()), relation));
         }
         if let Some(sequence) = found.and_then(|found| self.catalog.sequence_by_id(found.oid())) {
-            return self.sequence_source(sequence, alias);
+            return self.sequence_source(sequence, None);
         }
-        let table = self.table(name)?;
-        let relation = self.reading(&table, alias, super::needs::On::Columns);
-        Ok((Source::Table(Box::new(Access::everything(table))), relation))
+        let mut table = self.table(name)?;
+        match &table.view {
+            Some(view) if is_locked && view.is_materialized => {
+                let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
+            Some(_) if is_locked && !self.views.only_describes => table = self.base_of_view(&table, None)?,
+            _ => {}
+        }
+        let relation = self.reading(&table, None, On::Columns);
+        Ok((self.stored_source(&table, None)?, relation))
+    }
+
+    /// The rows of a table, a view or a materialized view.
+    pub(super) fn stored_source(&mut self, table: &Arc<Table>, past: Option<Arc<dyn Past>>) -> Result<Source, Error> {
+        match table.view.as_ref().filter(|_| !self.views.only_describes) {
+            Some(view) if !view.is_materialized => Ok(self.view_rows(table, view)?.into_source()),
+            Some(view) if !view.is_populated => {
+                let message = format!("materialized view \"{}\" has not been populated", table.name);
+                Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
+            }
+            _ => Ok(Source::Table(Box::new(Access { past, ..Access::everything(table.clone()) }))),
+        }
+    }
+
+    /// Gives a relation of the catalog the names by which the text knows it: its alias, and those that are pinned.
+    pub(super) fn apply_names(
+        &self,
+        relation: &mut Relation,
+        name: &TableName,
+        alias: Option<&ast::TableAlias>,
+    ) -> Result<(), Error> {
+        let pinned = self.pinned_relation(name);
+        if let Some(alias) = alias {
+            (relation.alias, relation.schema) = (fold(&alias.name), None);
+        } else if let Some(pinned) = pinned {
+            (relation.alias, relation.schema) = (name.name.clone(), Some(pinned.schema.clone()));
+        }
+        let Some(pinned) = pinned.filter(|pinned| self.catalog.sequence_by_id(pinned.oid).is_none()) else {
+            return rename(relation, alias);
+        };
+        let aliases = alias.map_or(&[][..], |alias| &alias.columns);
+        relation.is_pinned = aliases.is_empty();
+        for column in relation.shown_columns_mut() {
+            let index = pinned.columns.iter().position(|it| match column.number {
+                0 => it.name == column.name,
+                number => i64::from(it.id) + 1 == i64::from(number),
+            });
+            column.name = match index {
+                Some(index) => {
+                    aliases.get(index).map_or_else(|| pinned.columns[index].name.clone(), |it| fold(&it.name))
+                }
+                None => String::new(),
+            };
+        }
+        Ok(())
     }
 
     /// All rows and columns of a table: `TABLE t`.
@@ -120,21 +207,28 @@ impl Binder<'_> {
     /// 42P01, 42703.
     pub fn copy_table(&mut self, name: &TableName, columns: &[(String, Option<u32>)]) -> Result<SelectPlan, Error> {
         let table = self.table(name)?;
+        if table.view.is_some() {
+            let message = format!("cannot copy from {} \"{}\"", table.kind().word(), table.name);
+            return Err(
+                Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Try the COPY (SELECT ...) TO variant.")
+            );
+        }
         let wanted = super::write::copied_columns(&table, columns)?;
         self.table_columns(name, Some(wanted))
     }
 
     fn table_columns(&mut self, name: &TableName, wanted: Option<Vec<usize>>) -> Result<SelectPlan, Error> {
-        let (mut source, relation) = self.named_source(name, None)?;
-        let wanted = wanted.unwrap_or_else(|| (0..relation.columns.len()).collect());
+        let (mut source, relation) = self.named_source(name, None, false)?;
+        let wanted = wanted.unwrap_or_else(|| relation.visible_columns());
         relation.named.iter().for_each(|named| named.note(wanted.iter().copied()));
         source = match source {
             Source::Table(access) => Source::Table(Box::new(access.wanting(wanted.clone()))),
             Source::Virtual(system, _) => Source::Virtual(system, wanted.clone()),
             Source::Subquery(plan, _) => Source::Subquery(plan, wanted.clone()),
             Source::Relational(node) => {
-                let columns = relation.columns.iter().map(RelationColumn::as_result);
-                return Ok(SelectPlan::of_node(*node, columns.collect()));
+                let output = wanted.iter().map(|n| (Expr::Column(*n), relation.columns[*n].ty.clone())).collect();
+                let columns = wanted.iter().map(|n| relation.columns[*n].as_result());
+                return Ok(SelectPlan::of_node(Node::Project { input: node, output }, columns.collect()));
             }
             _ => return Err(Error::internal("a name stands for a table")),
         };
@@ -161,16 +255,16 @@ impl Binder<'_> {
 /// Applies the column names of an alias.
 pub(super) fn rename(relation: &mut Relation, alias: Option<&ast::TableAlias>) -> Result<(), Error> {
     let Some(alias) = alias else { return Ok(()) };
-    if alias.columns.len() > relation.columns.len() {
+    if alias.columns.len() > relation.shown_columns().len() {
         let message = format!(
             "table \"{}\" has {} columns available but {} columns specified",
             relation.alias,
-            relation.columns.len(),
+            relation.shown_columns().len(),
             alias.columns.len()
         );
         return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
     }
-    for (column, name) in relation.columns.iter_mut().zip(&alias.columns) {
+    for (column, name) in relation.shown_columns_mut().iter_mut().zip(&alias.columns) {
         column.name = fold(&name.name);
     }
     Ok(())

@@ -235,7 +235,8 @@ impl Binder<'_> {
         {
             self.level.derived.push(number);
         }
-        let star = (0..relation.columns.len()).map(|column| Star::Column { relation: number, column }).collect();
+        let star = relation.visible_columns().into_iter().map(|column| Star::Column { relation: number, column });
+        let star = star.collect();
         self.level.relations.push(relation);
         sources.push(source);
         Ok((FromTree::Relation(number), star))
@@ -243,7 +244,7 @@ impl Binder<'_> {
 
     fn star_name(&self, star: &Star) -> &str {
         match star {
-            Star::Column { relation, column } => &self.level.relations[*relation].columns[*column].name,
+            Star::Column { relation, column } => &self.level.relations[*relation].shown_columns()[*column].name,
             Star::Merged(n) => &self.level.merged[*n].name,
         }
     }
@@ -265,12 +266,13 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let position = self.place_of(name);
         let text = fold(name);
+        let relations = left.start..right.end;
         // All columns of that name on both sides, those that an earlier USING has merged too: a name that is left twice is ambiguous below.
         let hides: Vec<(usize, usize)> = (left.start..right.end)
             .flat_map(|relation| {
-                (0..self.level.relations[relation].columns.len()).map(move |column| (relation, column))
+                (0..self.level.relations[relation].shown_columns().len()).map(move |column| (relation, column))
             })
-            .filter(|(relation, column)| self.level.relations[*relation].columns[*column].name == text)
+            .filter(|(relation, column)| self.level.relations[*relation].shown_columns()[*column].name == text)
             .collect();
         let mut side = |range: std::ops::Range<usize>, side: &str| -> Result<Typed, Error> {
             let found = self.within(Clause::Join.seeing(range), |binder| binder.column(std::slice::from_ref(name)));
@@ -286,6 +288,17 @@ impl Binder<'_> {
         let ty = common_type("JOIN/USING", &[left.ty.clone(), right.ty.clone()])?;
         let condition = self.binary(BinaryOp::Equal, left.clone(), right.clone())?.expr;
         let collation = left.collation.merge(&right.collation);
+        let origin_of = |side: &Typed| match &side.expr {
+            _ if side.ty != ty => None,
+            Expr::Column(place) => Some((self.level.used[*place].relation, self.level.used[*place].column)),
+            other => self.level.merged.iter().rfind(|merged| super::select::same(&merged.expr, other))?.origin,
+        };
+        let origin = match kind {
+            JoinKind::Inner => origin_of(&left).or_else(|| origin_of(&right)),
+            JoinKind::Left => origin_of(&left),
+            JoinKind::Right => origin_of(&right),
+            JoinKind::Full => None,
+        };
         let left = self.coerce(left, &ty, CastContext::Implicit)?;
         let right = self.coerce(right, &ty, CastContext::Implicit)?;
         let expr = match kind {
@@ -300,7 +313,7 @@ impl Binder<'_> {
             Star::Column { relation, column } => !hides.contains(&(*relation, *column)),
             Star::Merged(n) => !merged_before.contains(n),
         });
-        self.level.merged.push(Merged { name: text, expr, ty, collation, hides });
+        self.level.merged.push(Merged { name: text, expr, ty, collation, hides, relations, origin });
         Ok(condition)
     }
 
@@ -448,7 +461,7 @@ fn join(left: FromTree, right: FromTree, kind: JoinKind, on: Vec<Expr>) -> FromT
     FromTree::Join { left: Box::new(left), right: Box::new(right), kind, on }
 }
 
-fn join_kind(operator: &JoinOperator) -> Result<(JoinKind, &JoinConstraint), Error> {
+pub(super) fn join_kind(operator: &JoinOperator) -> Result<(JoinKind, &JoinConstraint), Error> {
     Ok(match operator {
         JoinOperator::Join(JoinConstraint::None)
         | JoinOperator::Inner(JoinConstraint::None)

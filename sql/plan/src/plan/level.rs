@@ -55,6 +55,10 @@ pub struct Relation {
     pub columns: Vec<RelationColumn>,
     /// Those that are named, where that takes a privilege.
     pub named: Option<super::needs::Named>,
+    /// Its columns have the names that stored text knows. Those that were added to the table later have none.
+    pub is_pinned: bool,
+    /// Set if it is a view that is written or locked. `columns` are then those of the base table, without names.
+    pub overlay: Option<super::views::written::Overlay>,
 }
 
 /// The `number` of the hidden column that is true in every row of its relation.
@@ -74,9 +78,15 @@ impl RelationColumn {
 }
 
 impl Relation {
-    /// The columns that `relation.*` stands for. Hidden ones follow them, and have no name.
-    pub(super) fn visible_columns(&self) -> &[RelationColumn] {
-        &self.columns[..self.columns.iter().take_while(|column| !column.name.is_empty()).count()]
+    /// The columns that names refer to. Hidden ones have no name.
+    pub(super) fn shown_columns(&self) -> &[RelationColumn] {
+        self.overlay.as_ref().map_or(&self.columns, |overlay| &overlay.columns)
+    }
+
+    /// The indexes of the shown columns that `relation.*` stands for.
+    pub(super) fn visible_columns(&self) -> Vec<usize> {
+        let columns = self.shown_columns();
+        (0..columns.len()).filter(|column| !columns[*column].name.is_empty()).collect()
     }
 }
 
@@ -104,6 +114,10 @@ pub struct Merged {
     pub collation: Collation,
     /// The columns that it stands for: relation and column. An unqualified name means it, and `*` gives it once.
     pub hides: Vec<(usize, usize)>,
+    /// The relations of its join.
+    pub relations: std::ops::Range<usize>,
+    /// The column whose value it has without a conversion, if there is one.
+    pub origin: Option<(usize, usize)>,
 }
 
 /// A call of an aggregate function.
@@ -171,6 +185,8 @@ pub struct Level {
     pub nullable: Vec<usize>,
     /// The relations that are calls of a function with a scalar result. Their whole row is that value.
     pub scalar_functions: Vec<usize>,
+    /// The names after FOR UPDATE OF or FOR SHARE OF, or `None` for a clause without OF.
+    pub(super) locked: Vec<Option<String>>,
     /// Columns made by USING.
     pub merged: Vec<Merged>,
     /// What `*` stands for.
@@ -193,10 +209,10 @@ impl Level {
     /// A level whose expressions are in `clause` unless another scope is entered.
     pub fn new(relation: Option<Relation>, clause: Clause) -> Level {
         let relations: Vec<Relation> = relation.into_iter().collect();
-        let columns = relations.first().map_or(0, |relation| relation.columns.len());
+        let columns = relations.first().map(Relation::visible_columns).unwrap_or_default();
         Level {
             scope: clause.into(),
-            star: (0..columns).map(|column| Star::Column { relation: 0, column }).collect(),
+            star: columns.into_iter().map(|column| Star::Column { relation: 0, column }).collect(),
             named_windows: Vec::new(),
             relations,
             used: Vec::new(),
@@ -204,6 +220,7 @@ impl Level {
             derived: Vec::new(),
             nullable: Vec::new(),
             scalar_functions: Vec::new(),
+            locked: Vec::new(),
             merged: Vec::new(),
             aggregates: Vec::new(),
             windows: Vec::new(),
@@ -237,7 +254,7 @@ impl Level {
         for relation in self.visible() {
             let candidate = &self.relations[relation];
             if named(candidate) {
-                let columns = candidate.columns.iter().enumerate().filter(|(_, column)| column.name == name);
+                let columns = candidate.shown_columns().iter().enumerate().filter(|(_, column)| column.name == name);
                 found.extend(columns.map(|(column, _)| (relation, column)));
             }
         }
@@ -256,14 +273,10 @@ impl Level {
         match found[..] {
             [] => Ok(None),
             [(relation, column)] => {
-                let found = &self.relations[relation].columns[column];
+                let found = &self.relations[relation].shown_columns()[column];
                 let (ty, collation) = (found.ty.clone(), Collation::of_column(found.collation.as_ref()));
                 let declaration = found.declaration;
-                Ok(Some(Typed {
-                    collation,
-                    declaration,
-                    ..Typed::new(Expr::Column(self.place(relation, column, position)), ty)
-                }))
+                Ok(Some(Typed { collation, declaration, ..Typed::new(self.value(relation, column, position), ty) }))
             }
             _ => Err(Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
         }
@@ -278,6 +291,29 @@ impl Level {
         self.visible()
             .map(|place| &self.relations[place])
             .any(|relation| relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema))
+    }
+
+    /// The value of a shown column.
+    pub(super) fn value(&mut self, relation: usize, column: usize, position: Option<u32>) -> Expr {
+        let Relation { overlay: Some(overlay), named, .. } = &self.relations[relation] else {
+            return Expr::Column(self.place(relation, column, position));
+        };
+        named.iter().for_each(|named| named.note([column]));
+        overlay.reads.iter().for_each(|(named, columns)| named.note(columns.iter().copied()));
+        let mut value = overlay.values[column].clone();
+        value.map_columns(&mut |base| self.hidden_place(relation, base, position));
+        value
+    }
+
+    /// The table's id and the column's number that a result reports for the column at this place.
+    pub(super) fn origin(&self, place: usize) -> (u32, i16) {
+        let (relation, column) = self.column_at(place);
+        let is_it = |value: &Expr| matches!(value, Expr::Column(base) if *base == self.used[place].column);
+        let number = match &relation.overlay {
+            Some(overlay) => overlay.values.iter().position(is_it).map_or(0, |shown| overlay.columns[shown].number),
+            None => column.number,
+        };
+        if number > 0 { (relation.table, number) } else { (0, 0) }
     }
 
     /// The place of a column in the rows, which is made if there is none yet.
@@ -301,10 +337,10 @@ impl Level {
         self.hidden_place(relation, column, None)
     }
 
-    /// The hidden column for the key, which directly follows the visible ones.
+    /// The hidden column for the key, which directly follows those of the table.
     fn key_column(&mut self, relation: usize) -> usize {
         let relation = &mut self.relations[relation];
-        let column = relation.visible_columns().len();
+        let column = relation.columns.iter().take_while(|column| column.number >= 0).count();
         if relation.columns.len() == column {
             relation.columns.push(RelationColumn { number: ROW_KEY, ..(String::new(), Type::Bytea).into() });
         }

@@ -13,6 +13,9 @@ use crate::error::{Error, SqlState};
 use crate::parse::{TableName, stored};
 use crate::virtual_tables::{Resolved, relation_name, resolve, search};
 
+/// The search path of stored queries, in which all but built-in names are pinned.
+const PINNED_PATH: &str = "pg_catalog, pg_temp";
+
 /// The name resolution that a plan relies on.
 #[derive(Clone, Debug, Default)]
 pub struct NameLookups {
@@ -69,6 +72,9 @@ impl<'a> Binder<'a> {
     /// The session's search path; the plan relies on it.
     pub(super) fn relied_path(&mut self) -> Result<SearchPath<'a>, Error> {
         let path = self.context.search_path()?;
+        if self.views.pinned.is_some() {
+            return Ok(SearchPath { setting: PINNED_PATH, ..path });
+        }
         let session = || Session { search_path: path.setting.to_owned(), rights: path.rights.clone() };
         self.names.session.get_or_insert_with(session);
         Ok(path)
@@ -85,6 +91,24 @@ impl<'a> Binder<'a> {
 
     /// The relation that a name means; the plan relies on the result.
     pub(super) fn resolve(&mut self, name: &TableName) -> Result<Option<Resolved>, Error> {
+        if self.pinned_relation(name).is_some() {
+            return self.resolve_in(self.catalog, name);
+        }
+        let found = self.resolve_on_path(name)?;
+        self.record_relation(name, found).map(|()| found)
+    }
+
+    /// The relation that a name means in any catalog. The plan does not rely on the result.
+    pub(super) fn resolve_in(&self, catalog: &Catalog, name: &TableName) -> Result<Option<Resolved>, Error> {
+        let path = self.context.search_path()?;
+        Ok(match self.pinned_relation(name) {
+            Some(pinned) => relation_name(catalog, pinned.oid)
+                .and_then(|(schema, name)| resolve(catalog, &path, Some(schema), &name)),
+            None => resolve(catalog, &path, name.schema.as_deref(), &name.name),
+        })
+    }
+
+    fn resolve_on_path(&mut self, name: &TableName) -> Result<Option<Resolved>, Error> {
         let (path, lookups) = (self.relied_path()?, &mut self.names);
         if name.schema.is_some() {
             return Ok(resolve(self.catalog, &path, name.schema.as_deref(), &name.name));

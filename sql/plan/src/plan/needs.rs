@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use super::binder::Binder;
 use super::level::Relation;
 use crate::board::locked;
-use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, system_table_acl};
+use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, denied, system_table_acl};
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -19,6 +19,33 @@ pub struct Named(Arc<Mutex<BTreeSet<usize>>>);
 impl Named {
     pub(super) fn note(&self, columns: impl IntoIterator<Item = usize>) {
         locked(&self.0).extend(columns);
+    }
+
+    pub(super) fn positions(&self) -> Vec<usize> {
+        locked(&self.0).iter().copied().collect()
+    }
+}
+
+/// The role whose privileges and policies apply to a relation.
+#[derive(Clone, Debug, Default)]
+pub enum CheckedAs {
+    /// The current user, for a relation that the statement names.
+    #[default]
+    Caller,
+    /// The current user, for a relation that a `security_invoker` view names.
+    Invoker,
+    /// The owner of the view that names the relation; `None` for the superusers.
+    Owner(Option<String>),
+}
+
+impl CheckedAs {
+    /// Its rights; `None` if they are the `current` ones.
+    ///
+    /// # Errors
+    /// 42704 if the owner no longer exists.
+    pub fn rights(&self, current: &Rights) -> Result<Option<Rights>, Error> {
+        let CheckedAs::Owner(owner) = self else { return Ok(None) };
+        current.of(owner.as_deref().unwrap_or(Rights::SUPERUSERS)).map(Some)
     }
 }
 
@@ -34,12 +61,13 @@ pub(super) enum On {
 
 /// A privilege that a plan requires.
 #[derive(Clone, Debug)]
-pub struct Need(RequiredPrivilege);
+pub struct Need(RequiredPrivilege, CheckedAs);
 
 #[derive(Clone, Debug)]
 enum RequiredPrivilege {
-    /// Any of some privileges on a stored table.
-    Table { table: Arc<Table>, privileges: Privileges, on: On },
+    /// Any of some privileges on a table or view. With `base_positions`, which has an entry for each column of the
+    /// view, `on` counts the columns of the base table.
+    Table { table: Arc<Table>, privileges: Privileges, on: On, base_positions: Option<Vec<Option<usize>>> },
     /// SELECT on the system table of this name.
     SystemTable(String),
 }
@@ -59,14 +87,18 @@ impl Need {
 
     /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
     pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
-        let (table, privileges, on) = match &self.0 {
-            RequiredPrivilege::Table { table, privileges, on } => (table, privileges, on),
+        let of_owner = self.1.rights(rights)?;
+        let rights = of_owner.as_ref().unwrap_or(rights);
+        let (table, privileges, on, base_positions) = match &self.0 {
+            RequiredPrivilege::Table { table, privileges, on, base_positions } => {
+                (table, privileges, on, base_positions)
+            }
             RequiredPrivilege::SystemTable(name) => {
                 return rights.require(&system_table_acl(name), Privileges::SELECT, ObjectKind::Table, name);
             }
         };
         let schema = present.relation_schema(table.id).unwrap_or(&table.schema);
-        if let Some(schema) = present.schema_by_id(schema.id) {
+        if let Some(schema) = present.schema_by_id(schema.id).filter(|_| matches!(self.1, CheckedAs::Caller)) {
             rights.require(&schema.acl, Privileges::USAGE, ObjectKind::Schema, &schema.name)?;
         }
         let of_dropped;
@@ -81,24 +113,51 @@ impl Need {
             }
         };
         let on_each = |named: &Named| {
-            locked(&named.0).iter().all(|position| rights.has(acl, *privileges, |id| id == table.columns[*position].id))
+            let own = |position: &usize| match base_positions {
+                Some(positions) => positions.iter().position(|base| *base == Some(*position)),
+                None => Some(*position),
+            };
+            locked(&named.0)
+                .iter()
+                .filter_map(own)
+                .all(|at| rights.has(acl, *privileges, |id| id == table.columns[at].id))
         };
         let is_allowed = match on {
             On::Table => rights.has(acl, *privileges, |_| false),
             On::Columns(named) => on_each(named) && rights.has(acl, *privileges, |_| true),
             On::OnlyColumns(named) => on_each(named),
         };
-        if is_allowed { Ok(()) } else { Err(Rights::refusal(ObjectKind::Table, &table.name)) }
+        if is_allowed {
+            return Ok(());
+        }
+        Err(denied(format!("permission denied for {} {}", table.kind().word(), table.name)))
     }
 }
 
 impl Binder<'_> {
+    /// Requires a privilege on a table, and on the views through which it is written.
     pub(super) fn need(&mut self, table: &Arc<Table>, privileges: Privileges, on: On) {
-        self.needs.push(Need(RequiredPrivilege::Table { table: table.clone(), privileges, on }));
+        let Some(view) = self.written_view(table) else {
+            return self.need_as(self.views.checked_as.clone(), table, privileges, on, None);
+        };
+        for layer in &view.layers {
+            self.need_as(layer.role.clone(), &layer.table, privileges, on.clone(), Some(layer.positions.clone()));
+        }
+    }
+
+    pub(super) fn need_as(
+        &mut self,
+        role: CheckedAs,
+        table: &Arc<Table>,
+        privileges: Privileges,
+        on: On,
+        base_positions: Option<Vec<Option<usize>>>,
+    ) {
+        self.needs.push(Need(RequiredPrivilege::Table { table: table.clone(), privileges, on, base_positions }, role));
     }
 
     pub(super) fn need_system_table(&mut self, name: &str) {
-        self.needs.push(Need(RequiredPrivilege::SystemTable(name.to_owned())));
+        self.needs.push(Need(RequiredPrivilege::SystemTable(name.to_owned()), self.views.checked_as.clone()));
     }
 
     pub(super) fn need_columns(&mut self, table: &Arc<Table>, privileges: Privileges, columns: &[usize]) {
@@ -117,6 +176,9 @@ impl Binder<'_> {
 
     /// The relation of a table that is read: `on` says whether SELECT is needed even if no column is named.
     pub(super) fn reading(&mut self, table: &Arc<Table>, alias: Option<String>, on: fn(Named) -> On) -> Relation {
+        if let Some(view) = self.written_view(table) {
+            return self.overlaid(&view, Relation::of_table(&view.layers[0].table, alias), on);
+        }
         let named = Named::default();
         self.need(table, Privileges::SELECT, on(named.clone()));
         Relation { named: Some(named), ..Relation::of_table(table, alias) }

@@ -99,7 +99,7 @@ impl Binder<'_> {
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                 refuse_wildcard_options(options)?;
                 let relation = self.relation_of_wildcard(name)?;
-                for column in 0..self.level.relations[relation].visible_columns().len() {
+                for column in self.level.relations[relation].visible_columns() {
                     self.whole_column(relation, column, output);
                 }
                 Ok(())
@@ -109,11 +109,12 @@ impl Binder<'_> {
     }
 
     fn whole_column(&mut self, relation: usize, column: usize, output: &mut Output) {
-        let place = self.level.place(relation, column, None);
-        let (relation, origin) = self.level.column_at(place);
+        let value = self.level.value(relation, column, None);
+        let relation = &self.level.relations[relation];
+        let origin = &relation.shown_columns()[column];
         let table_oid = if origin.number > 0 { relation.table } else { 0 };
         let column = Column { table_oid, column_no: origin.number, ..origin.as_result() };
-        output.push(Expr::Column(place), origin.ty.clone(), column);
+        output.push(value, origin.ty.clone(), column);
     }
 
     fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
@@ -124,10 +125,7 @@ impl Binder<'_> {
             Column::plain(alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned()), ty.clone());
         column.collation = collation.for_column();
         if let Expr::Column(place) = &bound {
-            let (relation, origin) = self.level.column_at(*place);
-            if origin.number > 0 {
-                (column.table_oid, column.column_no) = (relation.table, origin.number);
-            }
+            (column.table_oid, column.column_no) = self.level.origin(*place);
         }
         output.push(bound, ty, column);
         if untyped {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use sqlparser::ast;
 
-use super::access::Access;
 use super::binder::Binder;
 use super::expression::{Expr, Scope};
 use super::level::Relation;
@@ -21,7 +20,7 @@ use crate::parse::ddl::RelationKind;
 use crate::storage::{Moment, Past};
 use crate::types::{Category, Type};
 use crate::value::{Interval, USECS_PER_SEC, Value};
-use crate::virtual_tables::{Resolved, resolve};
+use crate::virtual_tables::Resolved;
 
 /// So far a client's clock may be ahead. A time beyond is most likely one of another zone, and must not quietly mean the newest epoch.
 const AHEAD_MAX: i64 = 5 * USECS_PER_SEC;
@@ -58,19 +57,15 @@ impl Binder<'_> {
     }
 
     /// The table of a name that stands where the past is read; `None` elsewhere.
-    pub(super) fn past_source(
-        &mut self,
-        name: &TableName,
-        alias: Option<&String>,
-    ) -> Result<Option<(Source, Relation)>, Error> {
+    pub(super) fn past_source(&mut self, name: &TableName) -> Result<Option<(Source, Relation)>, Error> {
         let Some(past) = self.past_at(name.position).cloned() else { return Ok(None) };
-        let present = resolve(self.catalog, &self.context.search_path()?, name.schema.as_deref(), &name.name);
+        let present = self.resolve_in(self.catalog, name)?;
         if present.and_then(|found| self.catalog.table_by_id(found.oid())).is_some_and(|table| table.is_temporary()) {
             let refusal = Error::unsupported("AS OF SYSTEM TIME for a temporary table", "It keeps no history.");
             return Err(self.locate_at(refusal, name.position));
         }
         let catalog = past.catalog();
-        let found = resolve(&catalog, &self.context.search_path()?, name.schema.as_deref(), &name.name);
+        let found = self.resolve_in(&catalog, name)?;
         if matches!(found, Some(Resolved::System(_) | Resolved::Stored(RelationKind::Sequence, _))) {
             let hint = "Use BEGIN AS OF SYSTEM TIME to query the historical catalog.";
             let refusal = Error::unsupported("AS OF SYSTEM TIME for a system table or a sequence", hint);
@@ -78,14 +73,16 @@ impl Binder<'_> {
         }
         let table = as_table(&catalog, found, name)
             .map_err(|error| error.with_detail("The name was looked up at the epoch selected by AS OF SYSTEM TIME."))?;
-        let mut relation = self.reading(table, alias.cloned(), super::needs::On::Columns);
+        let mut relation = self.reading(table, None, super::needs::On::Columns);
         // What is concluded from its id is looked up in the present.
         let now = self.catalog.table_by_id(table.id);
         if now.is_none_or(|now| (&now.columns, &now.primary_key) != (&table.columns, &table.primary_key)) {
             relation.table = 0;
         }
-        let access = Access { past: Some(past.clone()), ..Access::everything(table.clone()) };
-        Ok(Some((Source::Table(Box::new(access)), relation)))
+        let around = self.views.past.replace(past.clone());
+        let source = self.stored_source(table, Some(past));
+        self.views.past = around;
+        Ok(Some((source?, relation)))
     }
 
     /// A query of WITH is planned once, where it is `made`: so it has the tables of that place, whatever holds where it is `used`.
@@ -99,6 +96,9 @@ impl Binder<'_> {
 
     /// Of the innermost clause that holds at a position.
     fn past_at(&self, position: Option<u32>) -> Option<&Arc<dyn Past>> {
+        if self.views.past.is_some() {
+            return self.views.past.as_ref();
+        }
         let clauses = self.positions.as_of().iter().zip(self.pasts);
         let around = clauses.filter(|(clause, _)| position.is_some_and(|position| clause.scope.contains(&position)));
         around.max_by_key(|(clause, _)| clause.scope.start).map(|(_, past)| past)

@@ -25,7 +25,7 @@ use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
-use crate::parse::{SortOrder, refuse_clauses, sort_order};
+use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
 use crate::types::Type;
 use crate::value::Value;
 use crate::virtual_tables::VirtualTable;
@@ -197,13 +197,19 @@ impl Binder<'_> {
 
     fn select(&mut self, query: &ast::Query, select: &ast::Select) -> Result<SelectPlan, Error> {
         self.level = Level::new(None, Clause::From);
+        for clause in &query.locks {
+            match &clause.of {
+                Some(names) => self.level.locked.extend(names.0.iter().map(|name| name.as_ident().map(fold))),
+                None => self.level.locked.push(None),
+            }
+        }
         let (mut sources, tree) = self.bind_from(&select.from)?;
         self.level.void = tree.as_ref().is_some_and(|tree| tree.is_void(&sources));
         let filter = match &select.selection {
             Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
             None => None,
         };
-        let mut filter = conjuncts(filter);
+        let mut filter = self.with_view_conditions(conjuncts(filter))?;
 
         // Output, then GROUP BY, HAVING and ORDER BY, which may refer to it.
         self.define_windows(&select.named_window)?;
@@ -492,7 +498,7 @@ fn tie_keys(query: &ast::Query, order_by: &[SortKey]) -> Result<Vec<usize>, Erro
 }
 
 /// A query without ORDER BY, LIMIT and the like.
-fn bare_query(body: SetExpr) -> ast::Query {
+pub(super) fn bare_query(body: SetExpr) -> ast::Query {
     ast::Query {
         with: None,
         body: Box::new(body),

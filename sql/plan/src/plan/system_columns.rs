@@ -78,7 +78,8 @@ impl Binder<'_> {
         let level = self.outer.get_mut(outer).unwrap_or(&mut self.level);
         let is_candidate = |at: &usize| {
             let relation = &level.relations[*at];
-            relation.named.is_some() && alias.is_none_or(|alias| relation.alias == *alias)
+            let is_view = self.catalog.table_by_id(relation.table).is_some_and(|table| !table.has_storage());
+            relation.named.is_some() && !is_view && alias.is_none_or(|alias| relation.alias == *alias)
         };
         let relation = match level.visible().filter(is_candidate).collect::<Vec<_>>()[..] {
             [] => return Ok(None),
@@ -91,7 +92,7 @@ impl Binder<'_> {
         let (found, is_returning) = (&level.relations[relation], level.scope.clause == Clause::Returning);
         // A historical snapshot may have other columns.
         let is_same = |table: &Table| {
-            table.columns.iter().map(|it| it.number()).eq(found.visible_columns().iter().map(|it| it.number))
+            table.columns.iter().map(|it| it.number()).eq(found.columns.iter().map(|it| it.number).filter(|it| *it > 0))
         };
         let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
         match (name, table, &self.returned_xmax) {

@@ -51,7 +51,7 @@ impl<'a> Binder<'a> {
         let found = catalog.resolve_type(ty, |schema, name| {
             match catalog.stored_type(schema, name).filter(|_| self.binds_stored_text) {
                 Some(found) => Ok(found),
-                None => catalog.find_type(&self.relied_path()?, schema, name, &mut rows),
+                None => self.find_type(schema, name, &mut rows),
             }
         })?;
         let Some(found) = found else { return Ok(None) };

@@ -21,12 +21,13 @@ use super::select::{SelectPlan, Source, conjunction, null};
 use super::target::Target;
 use super::upsert::Upsert;
 use super::values::{InsertRows, too_few_values, too_many_values};
+use super::views::RowCheck;
 use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
-use crate::parse::ddl::Generated;
+use crate::parse::ddl::{Generated, TriggerEvent};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Insert, TableName, fold, parse_expression};
 use crate::storage::RowLock;
@@ -53,6 +54,8 @@ pub struct InsertPlan {
     pub reads_itself: bool,
     /// ON CONFLICT.
     pub upsert: Option<Upsert>,
+    /// The conditions for each new row, whether it is inserted or updated.
+    pub checks: Vec<RowCheck>,
     /// RETURNING.
     pub returning: Option<Returning>,
 }
@@ -85,6 +88,8 @@ pub struct ChangePlan {
     pub search: Option<Search>,
     /// Of `access` and `filter`.
     pub estimate: Estimate,
+    /// The conditions for each new row.
+    pub checks: Vec<RowCheck>,
     /// RETURNING.
     pub returning: Option<Returning>,
 }
@@ -166,22 +171,28 @@ impl Binder<'_> {
         if foreign {
             return Err(Error::unsupported("this clause of INSERT", ""));
         }
-        let table = self.written_table(name)?;
+        let table = self.written_table(name, Some(TriggerEvent::Insert))?;
         self.level = Level::new(None, Clause::Values);
-        let targets = self.insert_targets(&table, &insert.columns)?;
+        let view = self.written_view(&table);
+        let (targets, excess) = match view.as_ref().filter(|_| insert.columns.is_empty()) {
+            Some(view) => view.implied_targets(),
+            None => (self.insert_targets(&table, &insert.columns)?, None),
+        };
         self.need_columns(&table, Privileges::INSERT, &[]);
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => InsertSource::Rows(InsertRows::of_defaults(self.defaults(&table, &[])?)),
             Some(query) => {
-                self.insert_source(query, &table, &targets, !insert.columns.is_empty(), insert.overriding)?
+                self.insert_source(query, &table, &targets, !insert.columns.is_empty(), insert.overriding)
+                    .map_err(|error| excess.filter(|_| error.message == too_many_values().message).unwrap_or(error))?
             }
         };
         let reads_itself = self.reads(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
         let upsert = match &insert.on {
             Some(ast::OnInsert::OnConflict(conflict)) => {
-                Some(self.upsert(&table, alias.clone(), conflict, arbiter.as_ref())?)
+                let of_base = view.zip(arbiter.as_ref()).map(|(view, it)| view.conflict_target(it)).transpose()?;
+                Some(self.upsert(&table, alias.clone(), conflict, of_base.as_ref().or(arbiter.as_ref()))?)
             }
             Some(_) => return Err(Error::syntax("syntax error at or near \"ON\"")),
             None => None,
@@ -198,7 +209,8 @@ impl Binder<'_> {
         self.returned_xmax = insert.returning.is_some().then(|| Expr::Coalesce(vec![xmax]));
         let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
         self.returned_xmax = None;
-        Ok(InsertPlan { target: self.target(table)?, source, reads_itself, upsert, returning })
+        let checks = self.view_checks(&table)?;
+        Ok(InsertPlan { target: self.target(table)?, source, reads_itself, upsert, checks, returning })
     }
 
     /// What INSERT puts into a column for which it has a `value`.
@@ -283,6 +295,15 @@ impl Binder<'_> {
 
     /// NULL for a stored generated column, which is worked out when the row is written.
     pub fn default_of(&mut self, table: &Table, column: usize) -> Result<Expr, Error> {
+        if let Some(view) = self.written_view(table).filter(|_| table.columns[column].generated.is_none()) {
+            // As in PostgreSQL, SET DEFAULT on a view does not fall back on the defaults of the relations below.
+            let is_update = self.level.scope.clause == Clause::Set;
+            match view.default_source(column).filter(|(source, _)| !is_update || source.id == view.layers[0].table.id) {
+                Some((source, own)) => return self.default_of(&source, own),
+                None if is_update => return Ok(null()),
+                None => {}
+            }
+        }
         let column = &table.columns[column];
         let catalog = self.catalog;
         let of_domain = || catalog.type_definition(column.domain?)?.domain_value()?.default.as_ref();
@@ -330,9 +351,23 @@ impl Binder<'_> {
         Ok(Returning { output, columns })
     }
 
-    fn written_table(&mut self, name: &ast::ObjectName) -> Result<Arc<Table>, Error> {
+    /// The table whose rows a statement changes. MERGE has no `event`.
+    fn written_table(&mut self, name: &ast::ObjectName, event: Option<TriggerEvent>) -> Result<Arc<Table>, Error> {
         let name = self.table_name(name)?;
-        self.writable(&name)
+        let table = self.writable(&name)?;
+        match &table.view {
+            None => Ok(table),
+            Some(_) if event.is_none() => {
+                let message = format!("cannot execute MERGE on relation \"{}\"", table.name);
+                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                    .with_detail(format!("This operation is not supported for {}s.", table.kind().word())))
+            }
+            Some(view) if view.is_materialized => {
+                let message = format!("cannot change materialized view \"{}\"", table.name);
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
+            }
+            Some(_) => self.base_of_view(&table, event),
+        }
     }
 
     fn writable(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
@@ -354,7 +389,12 @@ impl Binder<'_> {
         let ast::TableFactor::Table { name, alias, args: None, .. } = &target.relation else {
             return Err(Error::unsupported(format_args!("{command} of anything but a table"), ""));
         };
-        let table = self.written_table(name)?;
+        let event = match command {
+            "UPDATE" => Some(TriggerEvent::Update),
+            "DELETE" => Some(TriggerEvent::Delete),
+            _ => None,
+        };
+        let table = self.written_table(name, event)?;
         let relation = self.reading(&table, alias.as_ref().map(|alias| fold(&alias.name)), On::OnlyColumns);
         Ok((table, relation))
     }
@@ -498,6 +538,7 @@ impl Binder<'_> {
         let access = Access::whole_rows(table.clone());
         let found_by = Some(Box::new(rows));
         Ok(ChangePlan {
+            checks: self.view_checks(&table)?,
             target: self.target(table)?,
             access,
             filter: None,
@@ -521,6 +562,10 @@ impl Binder<'_> {
             Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
             None => None,
         };
+        let filter = match self.level.relations[0].overlay {
+            Some(_) => conjunction(self.with_view_conditions(conjuncts(filter))?),
+            None => filter,
+        };
         let returning = match returning {
             Some(items) => {
                 let (output, columns) = self.returning(items)?;
@@ -542,6 +587,7 @@ impl Binder<'_> {
         let filter = conjunction(filter);
         let search = Search::of(&access, &filter);
         Ok(ChangePlan {
+            checks: self.view_checks(&table)?,
             target: self.target(table)?,
             access,
             filter,
@@ -564,6 +610,10 @@ impl Binder<'_> {
         options: &CopyOptions,
     ) -> Result<CopyInPlan, Error> {
         let table = self.writable(name)?;
+        if table.view.is_some() {
+            let message = format!("cannot copy to {} \"{}\"", table.kind().word(), table.name);
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
         let columns = copied_columns(&table, columns)?;
         self.need_columns(&table, Privileges::INSERT, &columns);
         let defaults = self.defaults(&table, &columns)?;

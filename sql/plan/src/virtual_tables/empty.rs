@@ -129,10 +129,4 @@ pub(super) static TABLES: &[Definition] = &[
          numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, \
          interval_type varchar, interval_precision int4, source_dtd_identifier name, ref_dtd_identifier name",
     ),
-    standard(
-        "view_table_usage",
-        13018,
-        "view_catalog name, view_schema name, view_name name, table_catalog name, table_schema name, \
-         table_name name",
-    ),
 ];

@@ -31,6 +31,13 @@ fn tables<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a st
     stored.chain(sources.system_tables().map(|table| (sources.database, table.schema, table.name, false)))
 }
 
+/// The commands that can change a relation or one of its columns without a trigger.
+fn writable(sources: &Sources<'_>, schema: &str, name: &str, column: Option<&str>) -> crate::catalog::WritableEvents {
+    let Some(table) = sources.catalog.table(schema, name) else { return Default::default() };
+    let column = column.and_then(|name| table.column(name)).map(|position| table.columns[position].id);
+    sources.catalog.writable_events(table.id, column, false)
+}
+
 system_table! {
     TABLES_VIEW = "information_schema"."tables"(13102, PerObject(1)),
     |sources| tables(sources), |(database, schema, name, stored)| {
@@ -48,7 +55,7 @@ system_table! {
         "user_defined_type_catalog" "name" = Value::Null;
         "user_defined_type_schema" "name" = Value::Null;
         "user_defined_type_name" "name" = Value::Null;
-        "is_insertable_into" "varchar" = yes(stored);
+        "is_insertable_into" "varchar" = yes(writable(sources, schema, name, None).insert);
         "is_typed" "varchar" = "NO";
         "commit_action" "varchar" = Value::Null;
     }
@@ -206,7 +213,7 @@ system_table! {
         "identity_cycle" "varchar" = yes(column.identity.is_some_and(|sequence| sequence.steps.cycle));
         "is_generated" "varchar" = if column.generated == Some(Generated::Stored) { "ALWAYS" } else { "NEVER" };
         "generation_expression" "varchar" = column.default.as_deref().filter(|_| column.generated.is_some());
-        "is_updatable" "varchar" = yes(system_schema(column.schema).is_none());
+        "is_updatable" "varchar" = yes(writable(sources, column.schema, column.table, Some(&column.name)).update);
         "formatted_type" "text" = column.ty.to_string();
     }
 }

@@ -57,7 +57,7 @@ impl Editor<'_> {
     }
 
     /// Before something is dropped because it depends on what the statement drops.
-    fn cascade_to(&mut self, dependent: Address, dropped: &str, cascade: bool) -> Result<(), Error> {
+    pub(super) fn cascade_to(&mut self, dependent: Address, dropped: &str, cascade: bool) -> Result<(), Error> {
         let dependent = self.describe(dependent);
         if cascade {
             self.notice("00000", format!("drop cascades to {dependent}"));
@@ -269,7 +269,8 @@ impl Editor<'_> {
         if table.distribution != Distribution::Duplicate {
             table.distribution = Distribution::RowId;
         }
-        self.rewrite(table, &[]).await
+        self.rewrite(table, &[]).await?;
+        self.drop_views_grouped_by_key(id, dropped, cascade)
     }
 
     pub(super) async fn drop_constraint(

@@ -60,6 +60,7 @@ impl Editor<'_> {
             Change::Drop { names, .. } | Change::Grant(Grant { on: Objects::Relations(names), .. }) => {
                 names.iter().filter_map(relation).collect()
             }
+            Change::CreateView(create) => Vec::from_iter(self.replaced_view(create).map(|view| view.id)),
             Change::RenameSchema { name, .. } => Vec::from_iter(schema(name)),
             Change::DropSchemas { names, .. } => names.iter().filter_map(schema).collect(),
             Change::Type(TypeStatement::Alter(name, _)) | Change::Comment(CommentTarget::Type(name), _) => {

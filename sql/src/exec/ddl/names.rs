@@ -85,7 +85,8 @@ impl Editor<'_> {
                 continue;
             };
             let is_stale = match (edge.dependent.part, dependent) {
-                (Part::Query, _) => true,
+                // A view follows new names by itself.
+                (Part::Query, _) => false,
                 (_, Object::Routine(routine)) if !matches!(routine.body, crate::parse::ddl::RoutineBody::Text(_)) => {
                     true
                 }

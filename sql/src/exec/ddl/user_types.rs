@@ -235,6 +235,9 @@ impl Editor<'_> {
                     }
                     let mut shape = self.table(id);
                     before.binder().rewrite_literals(&mut shape, &after)?;
+                    if let Some(view) = &mut shape.view {
+                        Arc::make_mut(&mut Arc::make_mut(view).names).follow_labels(&before.catalog, &after);
+                    }
                     self.save(shape)?;
                 }
             }

@@ -1,11 +1,72 @@
-//! DDL on views: the actions of ALTER that apply to them, and their options.
+//! DDL on views: CREATE, the catalog's side of REFRESH, and the actions of ALTER that apply to them.
 
 use std::sync::Arc;
 
 use super::Editor;
-use crate::catalog::Table;
+use super::names::of_kind;
+use crate::catalog::{Address, Column, Distribution, Part, Table, View};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{AlterOperation, ColumnChange, RelationKind, ViewOption};
+use crate::exec::StatementContext;
+use crate::parse::TableName;
+use crate::parse::ddl::{
+    AlterOperation, ColumnChange, ColumnDefinition, CreateView, DistributeBy, RelationKind, TEMPORARY_SCHEMA,
+    ViewOption, is_temporary_schema,
+};
+use crate::parse::privileges::ObjectKind;
+use crate::plan::collation::stored_collation;
+use crate::plan::views::ViewDefinition;
+
+/// Whether a view becomes temporary because its query uses a temporary object.
+pub(in crate::exec) fn is_promoted_to_temporary(create: &CreateView, context: &StatementContext) -> bool {
+    !create.is_materialized
+        && context.catalog.temporary_schema().is_some()
+        && context.binder().view_definition(create).is_ok_and(|definition| definition.uses_temporary_objects())
+}
+
+fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
+    for option in options {
+        match *option {
+            ViewOption::Check(value) => view.check_option = value,
+            ViewOption::SecurityBarrier(value) => view.security_barrier = value,
+            ViewOption::SecurityInvoker(value) => view.security_invoker = value,
+        }
+    }
+    match view.check_option.and(view.updatability.obstacle(true)) {
+        Some(reason) => {
+            let message = "WITH CHECK OPTION is supported only on automatically updatable views";
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(reason))
+        }
+        None => Ok(()),
+    }
+}
+
+/// 42P16 unless the new columns of a view begin with its old ones.
+fn check_replacement(old: &[Column], new: &[Column]) -> Result<(), Error> {
+    let invalid = |message: String| Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
+    if new.len() < old.len() {
+        return Err(invalid("cannot drop columns from view".to_owned()));
+    }
+    for (old, new) in old.iter().zip(new) {
+        let name = &old.name;
+        if *name != new.name {
+            return Err(invalid(format!("cannot change name of view column \"{name}\" to \"{}\"", new.name))
+                .with_hint("Use ALTER VIEW ... RENAME COLUMN ... to change name of view column instead."));
+        }
+        if (&old.ty, old.domain) != (&new.ty, new.domain) {
+            return Err(invalid(format!(
+                "cannot change data type of view column \"{name}\" from {} to {}",
+                old.ty, new.ty
+            )));
+        }
+        if old.collation != new.collation {
+            let [from, to] = [old, new].map(|column| column.collation.as_deref().unwrap_or("default"));
+            return Err(invalid(format!(
+                "cannot change collation of view column \"{name}\" from \"{from}\" to \"{to}\""
+            )));
+        }
+    }
+    Ok(())
+}
 
 /// 42809 unless an action of ALTER applies to this kind of relation.
 pub(super) fn admit_operation(table: &Table, operation: &AlterOperation) -> Result<(), Error> {
@@ -28,16 +89,150 @@ pub(super) fn admit_operation(table: &Table, operation: &AlterOperation) -> Resu
 }
 
 impl Editor<'_> {
-    pub(super) fn set_view_options(&mut self, id: u32, options: &[ViewOption]) -> Result<(), Error> {
-        self.edit(id, |table| {
-            let Some(view) = table.view.as_mut().map(Arc::make_mut) else { return };
-            for option in options {
-                match *option {
-                    ViewOption::Check(value) => view.check_option = value,
-                    ViewOption::SecurityBarrier(value) => view.security_barrier = value,
-                    ViewOption::SecurityInvoker(value) => view.security_invoker = value,
-                }
+    pub(super) async fn create_view(&mut self, create: &CreateView) -> Result<(), Error> {
+        self.require_descriptors(if create.is_materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" })?;
+        let definition = self.context.binder().view_definition(create)?;
+        let name = self.view_name(create, definition.uses_temporary_objects())?;
+        let mut shape = Table::new(0, &name.name);
+        self.add_view_columns(&mut shape, create, &definition)?;
+        let ViewDefinition { names, mut uses, updatability, .. } = definition;
+        uses.extend(shape.columns.iter().filter_map(|column| column.domain).map(Address::whole));
+        let mut view = View {
+            query: create.text.clone(),
+            names: Arc::new(names),
+            updatability,
+            is_materialized: create.is_materialized,
+            is_populated: create.with_data,
+            ..View::default()
+        };
+        apply_options(&mut view, &create.options)?;
+        let schema = self.creation_schema(name.schema.as_deref())?;
+        let mut table = match self.context.catalog.relation(schema.id, &name.name).filter(|_| create.or_replace) {
+            Some((kind, oid)) => {
+                let kind = self.context.catalog.table_by_id(oid).map_or(kind, |table| table.kind());
+                let mut old = self.table(of_kind(RelationKind::View, &name, (kind, oid))?);
+                self.rights.require_owner(&old.acl, "view", &old.name)?;
+                check_replacement(&old.columns, &shape.columns)?;
+                let added = shape.columns.split_off(old.columns.len());
+                old.columns.extend(added);
+                Table { layout: shape.layout, ..old }
             }
-        })
+            None => {
+                let Some(schema) = self.may_create(&name, create.if_not_exists)? else { return Ok(()) };
+                self.admit_type_name(&schema, &name.name)?;
+                let id = self.transaction.new_storage_id().await?;
+                (self.created, self.alone) = (Some(id), false);
+                Table { id, storage_id: id, acl: self.new_acl(ObjectKind::Table, Some(&schema)), schema, ..shape }
+            }
+        };
+        match &create.distribute_by {
+            None => {}
+            Some(DistributeBy::Duplicate) => table.distribution = Distribution::Duplicate,
+            // Only key columns can be hashed, and this statement has no other way to declare a key.
+            Some(DistributeBy::Hash(columns)) => {
+                table.set_primary_key(self.made_up_name(&table, &[], "pkey"), columns)?
+            }
+            Some(DistributeBy::Reference(_)) => {
+                return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a materialized view", ""));
+            }
+        }
+        uses.retain(|used| used.object != table.id);
+        table.set_uses(Part::Query, uses);
+        table.view = Some(Arc::new(view));
+        self.save(table)
+    }
+
+    /// The name of a new view, which is in the temporary schema if the view uses a temporary object.
+    fn view_name(&mut self, create: &CreateView, is_temporary: bool) -> Result<TableName, Error> {
+        let name = create.name.clone();
+        if !is_temporary || name.schema.as_deref().is_some_and(is_temporary_schema) && !create.is_materialized {
+            return Ok(name);
+        }
+        if create.is_materialized {
+            let message = "materialized views must not use temporary tables or views";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        self.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
+        if name.schema.is_some() {
+            let message = "cannot create temporary relation in non-temporary schema";
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        Ok(TableName { schema: Some(TEMPORARY_SCHEMA.to_owned()), ..name })
+    }
+
+    fn add_view_columns(&self, shape: &mut Table, create: &CreateView, query: &ViewDefinition) -> Result<(), Error> {
+        if create.column_names.len() > query.columns.len() {
+            return Err(Error::syntax(match create.is_materialized {
+                true => "too many column names were specified",
+                false => "CREATE VIEW specifies more column names than columns",
+            }));
+        }
+        for (at, column) in query.columns.iter().enumerate() {
+            let name = create.column_names.get(at).map_or(&column.name, |(name, _)| name).clone();
+            let (ty, collation) = (column.ty.clone(), stored_collation(column)?);
+            let definition = ColumnDefinition { name, position: None, ty, collation, not_null: false, filling: None };
+            self.append_column(shape, &definition)?;
+            let origin = self.context.catalog.table_by_id(column.table_oid).and_then(|table| {
+                table.columns.iter().find(|it| it.number() == column.column_no && it.ty == column.ty)
+            });
+            shape.columns[at].domain = origin.filter(|_| !create.is_materialized).and_then(|origin| origin.domain);
+        }
+        Ok(())
+    }
+
+    /// The view that CREATE OR REPLACE names, if the user owns it.
+    pub(super) fn replaced_view(&self, create: &CreateView) -> Option<&Arc<Table>> {
+        let schema = self.creation_schema(create.name.schema.as_deref()).ok().filter(|_| create.or_replace)?;
+        self.context.catalog.table(&schema.name, &create.name.name).filter(|table| self.rights.owns(&table.acl))
+    }
+
+    /// Checks REFRESH, and empties the view unless the refresh is concurrent.
+    pub(super) async fn refresh(&mut self, name: &TableName, concurrently: bool, with_data: bool) -> Result<(), Error> {
+        let refused = |message: String| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+        let mut table = self.table(self.find_stored_table(name)?);
+        let Some(view) = table.view.as_mut().map(Arc::make_mut) else {
+            return Err(refused(format!("\"{}\" is not a materialized view", name.name)));
+        };
+        if !concurrently {
+            view.is_populated = with_data;
+            self.renew_storage(&mut table).await?;
+            return self.save(table);
+        }
+        if !view.is_populated {
+            return Err(refused("CONCURRENTLY cannot be used when the materialized view is not populated".to_owned()));
+        }
+        let has_key = table.visible_indexes().any(|index| {
+            index.unique
+                && !index.building
+                && index.predicate.is_none()
+                && index.keys.iter().all(|it| it.column().is_some())
+        });
+        if has_key {
+            return Ok(());
+        }
+        let message = format!("cannot refresh materialized view \"{}.{}\" concurrently", table.schema.name, table.name);
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Create a unique index with no WHERE clause on one or more columns of the materialized view."))
+    }
+
+    pub(super) fn set_view_options(&mut self, id: u32, options: &[ViewOption]) -> Result<(), Error> {
+        let mut table = self.table(id);
+        table.view.iter_mut().try_for_each(|view| apply_options(Arc::make_mut(view), options))?;
+        self.save(table)
+    }
+
+    /// Drops the views whose GROUP BY relied on the primary key that a table has just lost.
+    pub(super) fn drop_views_grouped_by_key(&mut self, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
+        let catalog = self.catalog();
+        for table in catalog.dependent_objects(id).filter_map(|object| catalog.table_by_id(object.id())) {
+            let Some(view) = table.view.as_ref().filter(|_| self.context.catalog.object(table.id).is_some()) else {
+                continue;
+            };
+            if self.context.binder().check_view(table, view).is_err_and(|it| it.code == SqlState::GROUPING_ERROR) {
+                self.cascade_to(Address::whole(table.id), dropped, cascade)?;
+                self.drop_objects(&[table.id], cascade)?;
+            }
+        }
+        Ok(())
     }
 }

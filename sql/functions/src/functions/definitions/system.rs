@@ -2,7 +2,7 @@
 
 use crate::functions::registry::definition::{Definition, function, typed};
 use crate::functions::sessions::{EXCLUSIVE, SESSION, SHARED, TRANSACTION};
-use crate::functions::{catalog, privileges, routines, sequences, sessions, sizes, system, user_types};
+use crate::functions::{catalog, privileges, routines, sequences, sessions, sizes, system, user_types, views};
 use crate::value::Value;
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -74,9 +74,9 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_get_function_result(oid) -> text", routines::result).reads_catalog(),
     function("pg_get_function_arguments(oid) -> text", routines::arguments::<true>).reads_catalog(),
     function("pg_get_function_identity_arguments(oid) -> text", routines::arguments::<false>).reads_catalog(),
-    function("pg_get_viewdef(oid) -> text", catalog::nothing).stable(),
-    function("pg_get_viewdef(oid, bool) -> text", catalog::nothing).stable(),
-    function("pg_get_viewdef(text) -> text", catalog::nothing).stable(),
+    function("pg_get_viewdef(oid) -> text", views::definition).reads_catalog(),
+    function("pg_get_viewdef(oid, bool) -> text", views::definition).reads_catalog(),
+    function("pg_get_viewdef(text) -> text", views::definition).reads_catalog(),
     function("pg_get_functiondef(oid) -> text", routines::definition).reads_catalog(),
     function("pg_get_triggerdef(oid) -> text", routines::trigger_definition).reads_catalog(),
     function("pg_get_triggerdef(oid, bool) -> text", routines::trigger_definition).reads_catalog(),
@@ -156,4 +156,8 @@ pub(super) const LEVEL_3: &[Definition] = &[
     // No table is a partition.
     typed("pg_partition_ancestors(regclass) -> setof (relid regclass)", |_, function, _| Ok(function.set(Vec::new())))
         .stable(),
+    function("pg_get_viewdef(text, bool) -> text", views::definition).reads_catalog(),
+    function("pg_get_viewdef(oid, int4) -> text", views::definition).reads_catalog(),
+    function("pg_relation_is_updatable(regclass, bool) -> int4", views::relation_is_updatable).reads_catalog(),
+    function("pg_column_is_updatable(regclass, int2, bool) -> bool", views::column_is_updatable).reads_catalog(),
 ];

@@ -23,6 +23,8 @@ pub struct CreateView {
     pub query: Box<ast::Query>,
     /// The query as it was written.
     pub text: String,
+    /// The position of `text` in the statement; `None` for a recursive view.
+    pub text_position: Option<u32>,
     pub with_data: bool,
     pub distribute_by: Option<DistributeBy>,
 }
@@ -139,6 +141,7 @@ impl Reader<'_> {
             options,
             query,
             text,
+            text_position: start.filter(|_| !is_recursive),
             with_data,
             distribute_by,
         };

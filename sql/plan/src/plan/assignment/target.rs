@@ -10,6 +10,7 @@ use crate::parse::{fold, target_subscript};
 use crate::plan::arrays::not_subscriptable;
 use crate::plan::binder::{Binder, Typed};
 use crate::plan::expression::Expr;
+use crate::plan::name_scope::Clause;
 use crate::types::Type;
 
 /// The most subscripts and field names in one target. Evaluation recurses once for each.
@@ -96,7 +97,11 @@ impl Binder<'_> {
         }
         let position = self.place_of(name);
         let located = |error: Error| if error.position.is_some() { error } else { error.located(position) };
-        let column = table.find_column(&fold(name)).map_err(located)?;
+        let column = match self.written_view(table) {
+            Some(view) => view.assigned_column(&fold(name), self.level.scope.clause == Clause::Set),
+            None => table.find_column(&fold(name)),
+        };
+        let column = column.map_err(located)?;
         let mut target = AssignmentTarget { position, ..AssignmentTarget::of_column(table, column) };
         for run in path.chunk_by(|a, b| a.as_ident().is_none() && b.as_ident().is_none()) {
             match run[0].as_ident() {
@@ -145,6 +150,11 @@ impl Binder<'_> {
             let target = self.assignment_target(table, name)?;
             let earlier = *first[target.column].get_or_insert(targets.len());
             if targets.get(earlier).is_some_and(|earlier| earlier.conflicts_with(&target)) {
+                if self.written_view(table).is_some() && written.iter().filter(|other| *other == name).count() == 1 {
+                    let message =
+                        format!("multiple assignments to same column \"{}\"", table.columns[target.column].name);
+                    return Err(Error::syntax(message));
+                }
                 let message = format!("column \"{}\" specified more than once", table.columns[target.column].name);
                 return Err(Error::new(SqlState::DUPLICATE_COLUMN, message).located(target.position));
             }

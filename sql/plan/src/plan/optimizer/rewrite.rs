@@ -12,6 +12,7 @@ use crate::plan::level::AggregateCall;
 use crate::plan::operator::JoinType;
 use crate::plan::relational::{SetKind, SubqueryKind};
 use crate::plan::select::same;
+use crate::plan::views::barrier::is_barrier;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -68,6 +69,9 @@ impl Optimizer<'_, '_> {
         }
         let pushed = match &mut rel {
             Rel::Sort { .. } => take(&|condition| Some(condition.clone())),
+            Rel::Limit { limit, offset, .. } if is_barrier(limit.as_ref(), offset.as_ref()) => take(&|condition| {
+                (condition.is_leakproof() && !self.has_subquery(condition)).then(|| condition.clone())
+            }),
             Rel::Map { values, .. } => take(&|condition| self.inline(condition, values)),
             Rel::Expand { arrays, .. } => take(&|condition| without(condition, &ids(arrays).collect())),
             Rel::Group { grouping, .. } if grouping.sets.is_none() && !grouping.keys.is_empty() => {
@@ -142,6 +146,7 @@ impl Optimizer<'_, '_> {
             | Rel::Expand { input, .. }
             | Rel::Group { input, .. }
             | Rel::Unique { input, .. }
+            | Rel::Limit { input, .. }
             | Rel::Window { input, .. } => replace(input, |input| self.filter(input, pushed)),
             _ => debug_assert!(pushed.is_empty(), "only operators with one input reach here"),
         }

@@ -4,7 +4,7 @@
 
 use super::{narrow_all, pack, part_of, part_tag, read_all, unpack, widen_all};
 use crate::catalog::{
-    Acl, Address, Comments, Estimate, Part, Policy, Routine, RoutineParameter, SchemaName, Trigger, View,
+    Acl, Address, Comments, Estimate, Part, PinnedNames, Policy, Routine, RoutineParameter, SchemaName, Trigger, View,
 };
 use crate::error::Error;
 
@@ -245,11 +245,17 @@ pub(super) struct ViewMessage {
     security_barrier: Option<bool>,
     #[prost(bool, optional, tag = "6")]
     security_invoker: Option<bool>,
+    #[prost(message, optional, tag = "7")]
+    names: Option<PinnedNames>,
+    #[prost(bytes = "vec", tag = "8")]
+    updatability: Vec<u8>,
 }
 
 pub(super) fn view_message(it: &View) -> ViewMessage {
     ViewMessage {
         query: it.query.clone(),
+        names: Some(PinnedNames::clone(&it.names)),
+        updatability: pack(&it.updatability),
         is_materialized: it.is_materialized,
         is_populated: it.is_populated,
         check_option: pack(&it.check_option),
@@ -261,6 +267,8 @@ pub(super) fn view_message(it: &View) -> ViewMessage {
 pub(super) fn read_view(stored: ViewMessage) -> Result<View, Error> {
     Ok(View {
         query: stored.query,
+        names: stored.names.unwrap_or_default().into(),
+        updatability: unpack(&stored.updatability)?,
         is_materialized: stored.is_materialized,
         is_populated: stored.is_populated,
         check_option: unpack(&stored.check_option)?,

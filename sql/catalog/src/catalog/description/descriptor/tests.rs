@@ -5,7 +5,10 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
 use crate::catalog::testing::table;
-use crate::catalog::{Address, Estimate, Policy, Role, RoutineParameter, SignatureType, Trigger, View};
+use crate::catalog::{
+    Address, Estimate, PinnedName, PinnedNames, Policy, Role, RoutineParameter, SignatureType, Trigger, Updatability,
+    View,
+};
 use crate::corrections::Semantics;
 use crate::parse::ddl;
 use crate::parse::ddl::{Action, Generated, SequenceOptions, Timing};
@@ -121,6 +124,13 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
     table.view = Some(
         View {
             query: text(rng),
+            names: PinnedNames {
+                database: text(rng),
+                relations: vec![PinnedName { qualifier: Some(text(rng)), oid: rng.random(), ..Default::default() }],
+                ..Default::default()
+            }
+            .into(),
+            updatability: Updatability::Through { table: rng.random(), columns: vec![None, Some(3)] },
             is_materialized: rng.random(),
             is_populated: rng.random(),
             check_option: Some(ddl::CheckOption::Local),

@@ -1,0 +1,214 @@
+//! Records the meaning of the names in a text that is to be stored, and binds stored text with that meaning.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use sqlparser::ast::{self, VisitMut as _};
+
+use crate::catalog::{
+    Address, Catalog, CatalogType, PinnedColumn, PinnedLiteral, PinnedName, PinnedNames, Routine, user_type_of,
+};
+use crate::error::{Error, SqlState};
+use crate::format::{FormatSettings, to_text};
+use crate::parse::{Positions, Statement, TableName, parse_in, stored};
+use crate::plan::binder::Binder;
+use crate::plan::needs::CheckedAs;
+use crate::types::Type;
+use crate::virtual_tables::{Resolved, relation_name};
+
+/// Parses the text of a query, as the expression that is its subquery.
+pub(super) fn parse_query(text: &str, database: &str) -> Result<(ast::Expr, Arc<Positions>), Error> {
+    let parsed = parse_in(text, Some(database))?.pop().ok_or_else(|| Error::syntax("a view needs a query"))?;
+    if !parsed.positions.as_of().is_empty() {
+        return Err(Error::unsupported("AS OF SYSTEM TIME in a view", "Put it into the query that reads the view."));
+    }
+    match Arc::into_inner(parsed.statement) {
+        Some(Statement::Query(query)) => Ok((ast::Expr::Subquery(query), parsed.positions)),
+        _ => {
+            let message = "views must not contain SELECT INTO or data-modifying statements";
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+        }
+    }
+}
+
+/// A stored query, ready for [`Binder::with_pinned`].
+pub(super) fn stored_query(text: &str, names: &PinnedNames) -> Result<Box<ast::Query>, Error> {
+    let (mut expr, positions) = parse_query(text, &names.database)?;
+    restore_literals(&mut expr, &positions, names);
+    let ast::Expr::Subquery(query) = expr else { return Err(Error::internal("a stored query is no query")) };
+    Ok(query)
+}
+
+/// Puts the pinned values into parsed text, and OIDs in the place of `regclass` literals. Returns the number of
+/// pinned literals that it has found.
+pub(in crate::plan) fn restore_literals(expr: &mut ast::Expr, positions: &Positions, names: &PinnedNames) -> usize {
+    struct Restorer<'r>(&'r Positions, &'r [PinnedLiteral], usize);
+    impl ast::VisitorMut for Restorer<'_> {
+        type Break = ();
+
+        fn post_visit_value(&mut self, value: &mut ast::ValueWithSpan) -> ControlFlow<()> {
+            let position = self.0.at(value.span.start);
+            if let Ok(at) = self.1.binary_search_by_key(&position, |literal| Some(literal.position)) {
+                value.value = ast::Value::SingleQuotedString(self.1[at].text.clone());
+                self.2 += 1;
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    stored::replace_relations(expr, |literal| {
+        let name = name_in(literal);
+        Some(names.relation(name.schema.as_deref(), &name.name)?.oid.to_string())
+    });
+    let mut restorer = Restorer(positions, &names.literals, 0);
+    let _ = expr.visit(&mut restorer);
+    restorer.2
+}
+
+fn name_in(literal: &str) -> TableName {
+    let mut parts = stored::name_parts(literal);
+    TableName { name: parts.pop().unwrap_or_default(), schema: parts.pop(), position: None }
+}
+
+fn pin(qualifier: Option<&str>, name: &str, oid: u32) -> PinnedName {
+    PinnedName { qualifier: qualifier.map(str::to_owned), name: name.to_owned(), oid, ..PinnedName::default() }
+}
+
+impl<'a> Binder<'a> {
+    /// Binds parsed text that is to be stored. Returns the result of `bind`, the meaning of the text's names, and the
+    /// objects that it depends on.
+    pub(in crate::plan) fn pin_names<T>(
+        &self,
+        mut expr: ast::Expr,
+        positions: &Positions,
+        bind: impl FnOnce(&mut Binder<'_>, &ast::Expr) -> Result<T, Error>,
+    ) -> Result<(T, PinnedNames, Vec<Address>), Error> {
+        let mut binder = Binder::new(self.catalog, self.context, positions, &[]);
+        let names = PinnedNames { database: self.context.database().to_owned(), ..PinnedNames::default() };
+        (binder.views.recorded, binder.views.only_describes, binder.readings) = (Some(names), true, Some(Vec::new()));
+        stored::replace_relations(&mut expr, |literal| {
+            Some(binder.resolve(&name_in(literal)).ok()??.oid().to_string())
+        });
+        let bound = bind(&mut binder, &expr)?;
+        if !binder.parameters.is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
+        }
+        let (mut names, mut uses) = (binder.views.recorded.take().unwrap_or_default(), binder.uses());
+        let relations = names.relations.iter().filter(|relation| self.catalog.object(relation.oid).is_some());
+        uses.extend(relations.map(|relation| Address::whole(relation.oid)));
+        names.routines = self.routine_pins(&uses)?;
+        for (position, value) in binder.readings.take().unwrap_or_default() {
+            let (text, ty) = (to_text(&value, &FormatSettings::default()), user_type_of(&value));
+            names.literals.push(PinnedLiteral { position, text, user_type: ty.map(|ty| ty.oid()) });
+        }
+        names.literals.sort_by_key(|literal| literal.position);
+        names.literals.dedup_by_key(|literal| literal.position);
+        if restore_literals(&mut expr, positions, &names) < names.literals.len() {
+            let feature = "storing a query with a very long list of times or enum labels";
+            return Err(Error::unsupported(feature, "Put the values into a table."));
+        }
+        Ok((bound, names, uses))
+    }
+
+    /// Every way to write the names of the routines among `uses`.
+    fn routine_pins(&self, uses: &[Address]) -> Result<Vec<PinnedName>, Error> {
+        let (path, mut pins) = (self.context.search_path()?, Vec::<PinnedName>::new());
+        for routine in uses.iter().filter_map(|used| self.catalog.routine(used.object)) {
+            for qualifier in [None, Some(&*routine.schema.name)] {
+                if pins.iter().any(|known| known.is_written(qualifier, &routine.name)) {
+                    continue;
+                }
+                let found = self.catalog.find_routines(&path, qualifier, &routine.name, &mut Vec::new());
+                let used = found.unwrap_or_default().into_iter().filter(|it| uses.contains(&Address::whole(it.id)));
+                pins.extend(used.map(|it| pin(qualifier, &it.name, it.id)));
+            }
+        }
+        Ok(pins)
+    }
+
+    /// Binds stored text with its names, and with the privileges of `role`. It sees no CTE of the statement.
+    pub(in crate::plan) fn with_pinned<T>(
+        &mut self,
+        names: &Arc<PinnedNames>,
+        role: CheckedAs,
+        bind: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let around = (
+            self.views.pinned.replace(names.clone()),
+            self.views.recorded.take(),
+            std::mem::replace(&mut self.views.checked_as, role),
+            std::mem::replace(&mut self.positions, Positions::NONE),
+            std::mem::take(&mut self.with),
+        );
+        let flags = (self.readings.take(), std::mem::take(&mut self.is_top_level));
+        let bound = bind(self);
+        (self.views.pinned, self.views.recorded, self.views.checked_as, self.positions, self.with) = around;
+        (self.readings, self.is_top_level) = flags;
+        bound
+    }
+
+    /// The relation that a name of stored text meant.
+    pub(in crate::plan) fn pinned_relation(&self, name: &TableName) -> Option<&PinnedName> {
+        self.views.pinned.as_ref()?.relation(name.schema.as_deref(), &name.name)
+    }
+
+    /// Records the meaning of a relation's name, if the text is to be stored.
+    pub(in crate::plan) fn record_relation(&mut self, name: &TableName, found: Option<Resolved>) -> Result<(), Error> {
+        let (Some(names), Some(found)) = (&mut self.views.recorded, found) else { return Ok(()) };
+        let qualifier = name.schema.as_deref();
+        self.context.search_path()?.require_usage(self.catalog, qualifier)?;
+        if names.relation(qualifier, &name.name).is_some() {
+            return Ok(());
+        }
+        let column = |id: usize, name: &str| PinnedColumn { id: id as u32, name: name.to_owned() };
+        let columns = match (found, self.catalog.table_by_id(found.oid())) {
+            (Resolved::System(table), _) => table.columns().iter().map(|(name, _)| column(0, name)).collect(),
+            (_, Some(table)) => table.columns.iter().map(|it| column(it.id, &it.name)).collect(),
+            _ => Vec::new(),
+        };
+        let schema = relation_name(self.catalog, found.oid()).map_or("", |(schema, _)| schema).to_owned();
+        names.relations.push(PinnedName { schema, columns, ..pin(qualifier, &name.name, found.oid()) });
+        Ok(())
+    }
+
+    /// Finds a type by its name. `rows` gets the catalog rows that decided the search.
+    pub(in crate::plan) fn find_type(
+        &mut self,
+        schema: Option<&str>,
+        name: &str,
+        rows: &mut Vec<u32>,
+    ) -> Result<CatalogType<'a>, Error> {
+        let catalog: &'a Catalog = self.catalog;
+        let pinned = self.views.pinned.iter().flat_map(|names| &names.types).find(|it| it.is_written(schema, name));
+        if let Some(pinned) = pinned {
+            return catalog.type_by_oid(pinned.oid).ok_or_else(|| crate::catalog::no_type(schema, name));
+        }
+        let found = catalog.find_type(&self.relied_path()?, schema, name, rows)?;
+        if let Some(names) = &mut self.views.recorded
+            && !names.types.iter().any(|known| known.is_written(schema, name))
+        {
+            names.types.push(pin(schema, name, found.oid()));
+        }
+        Ok(found)
+    }
+
+    /// The only routines that a name can mean in the query of a view, in search order; `None` in other text.
+    pub(in crate::plan) fn pinned_routines(&self, schema: Option<&str>, name: &str) -> Option<Vec<&'a Arc<Routine>>> {
+        let (catalog, names): (&'a Catalog, _) = (self.catalog, self.views.pinned.as_ref()?);
+        let pins = names.routines.iter().filter(|pinned| pinned.is_written(schema, name));
+        (!self.binds_stored_text).then(|| pins.filter_map(|pinned| catalog.routine(pinned.oid)).collect())
+    }
+
+    /// The fields of a record type that the text can name, each with its index. Stored text knows the row type of a
+    /// table as it was.
+    pub(in crate::plan) fn nameable_fields(&self, ty: &Type) -> Vec<(String, usize)> {
+        let of_table = self.views.pinned.iter().flat_map(|names| &names.relations).find_map(|pinned| {
+            let table = self.catalog.table_by_id(pinned.oid)?;
+            (crate::catalog::oids::row_type(table.id) == ty.oid()).then_some((pinned, table))
+        });
+        let Some((pinned, table)) = of_table else {
+            return ty.fields().unwrap_or_default().iter().map(|field| field.name.clone()).zip(0..).collect();
+        };
+        let index = |column: &PinnedColumn| table.columns.iter().position(|it| it.id == column.id as usize);
+        pinned.columns.iter().filter_map(|column| Some((column.name.clone(), index(column)?))).collect()
+    }
+}

@@ -1,0 +1,326 @@
+//! Automatically updatable views: a statement that writes or locks through one is bound against the base table.
+//!
+//! Its relation then has the base table's rows, and an [`Overlay`] that shows the view's columns as expressions over
+//! them. The statement gets a copy of the base table's descriptor, whose address tells the target apart from other
+//! uses of that table: privileges, column names and defaults of the copy go through the views.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::barrier::guarded;
+use super::definition::single_table;
+use crate::catalog::{Table, Updatability};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{CheckOption, IndexDefinition, Indexed, TriggerEvent};
+use crate::parse::privileges::Privileges;
+use crate::parse::stored;
+use crate::plan::access::conjuncts;
+use crate::plan::assignment::AssignmentTarget;
+use crate::plan::binder::Binder;
+use crate::plan::expression::Expr;
+use crate::plan::level::{Level, Relation, RelationColumn};
+use crate::plan::name_scope::Clause;
+use crate::plan::needs::{CheckedAs, Named, On};
+use crate::plan::operator::Computed;
+use crate::plan::output::Output;
+
+const WITH_CHECK_OPTION_VIOLATION: SqlState = SqlState::new("44000");
+
+/// A condition that every new row must meet. It is checked after the table's constraints.
+#[derive(Clone, Debug)]
+pub struct RowCheck {
+    /// Over the whole row. NULL counts as false.
+    pub condition: Expr,
+    /// The plan of a condition with correlated subqueries.
+    pub computed: Option<Computed>,
+    pub error: Error,
+    /// Whether the error's detail may show the row.
+    pub shows_row: bool,
+}
+
+/// A view, or the base table, on the way from a statement to the rows.
+#[derive(Debug)]
+pub(in crate::plan) struct Layer {
+    pub(in crate::plan) table: Arc<Table>,
+    pub(in crate::plan) role: CheckedAs,
+    /// For each of its columns, the position in the base table if the column is updatable.
+    pub(in crate::plan) positions: Vec<Option<usize>>,
+    /// The columns that the view above reads.
+    read: Vec<usize>,
+    /// The conjuncts of its WHERE clause, over the base table's row.
+    conditions: Vec<Expr>,
+}
+
+/// A view, resolved down to its base table.
+#[derive(Debug)]
+pub(in crate::plan) struct WrittenView {
+    /// From the view that the statement names down to the base table.
+    pub(in crate::plan) layers: Vec<Layer>,
+    base: Arc<Table>,
+    /// The view's columns, over the base table's row.
+    values: Vec<Expr>,
+    /// `None` if the rows are only locked.
+    event: Option<TriggerEvent>,
+}
+
+/// The columns of a view over a relation that has the rows of the base table.
+#[derive(Clone, Debug)]
+pub struct Overlay {
+    pub(in crate::plan) columns: Vec<RelationColumn>,
+    /// Over the base table's row.
+    pub(in crate::plan) values: Vec<Expr>,
+    /// The columns of lower layers whose privileges a read of any column needs.
+    pub(in crate::plan) reads: Vec<(Named, Vec<usize>)>,
+    /// The conditions of each layer, the lowest first, and whether that layer is a security barrier.
+    conditions: Vec<(Vec<Expr>, bool)>,
+}
+
+/// Keeps an expression that is used twice from being turned into a join, which would discard its subquery's slot.
+fn shareable(expr: Expr) -> Expr {
+    match expr {
+        Expr::And(parts) => Expr::And(parts.into_iter().map(shareable).collect()),
+        Expr::Quantified(any) if any.array.needs_execution() => Expr::Coalesce(vec![Expr::Quantified(any)]),
+        other => other,
+    }
+}
+
+fn not_updatable(view: &Table, event: Option<TriggerEvent>, detail: &str) -> Error {
+    let (action, doing, command) = match event {
+        Some(TriggerEvent::Insert) => ("insert into", "inserting into", "INSERT"),
+        Some(TriggerEvent::Delete) => ("delete from", "deleting from", "DELETE"),
+        Some(_) => ("update", "updating", "UPDATE"),
+        None => {
+            let feature = format!("locking rows through view \"{}\", which is not automatically updatable,", view.name);
+            return Error::unsupported(feature, "Lock the rows in the tables.").with_detail(detail);
+        }
+    };
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot {action} view \"{}\"", view.name))
+        .with_detail(detail)
+        .with_hint(format!("To enable {doing} the view, provide an INSTEAD OF {command} trigger."))
+}
+
+impl WrittenView {
+    /// The position in the base table of the view's column that an assignment names.
+    pub(in crate::plan) fn assigned_column(&self, name: &str, is_update: bool) -> Result<usize, Error> {
+        let Layer { table, positions, .. } = &self.layers[0];
+        positions[table.find_column(name)?].ok_or_else(|| {
+            let action = if is_update { "update" } else { "insert into" };
+            let message = format!("cannot {action} column \"{name}\" of view \"{}\"", table.name);
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_detail("View columns that are not columns of their base relation are not updatable.")
+        })
+    }
+
+    /// The targets of an INSERT without a column list. If they end early, the error is that of one more value.
+    pub(in crate::plan) fn implied_targets(&self) -> (Vec<AssignmentTarget>, Option<Error>) {
+        let mut targets: Vec<AssignmentTarget> = Vec::new();
+        for column in &self.layers[0].table.columns {
+            match self.assigned_column(&column.name, false) {
+                Ok(position) if targets.iter().any(|target| target.column == position) => {
+                    let message =
+                        format!("multiple assignments to same column \"{}\"", self.base.columns[position].name);
+                    return (targets, Some(Error::syntax(message)));
+                }
+                Ok(position) => targets.push(AssignmentTarget::of_column(&self.base, position)),
+                Err(error) => return (targets, Some(error)),
+            }
+        }
+        (targets, None)
+    }
+
+    /// The outermost view with a default for a column of the base table, and its own position of that column.
+    pub(in crate::plan) fn default_source(&self, position: usize) -> Option<(Arc<Table>, usize)> {
+        self.layers.iter().filter(|layer| layer.table.view.is_some()).find_map(|Layer { table, positions, .. }| {
+            let has_default = |own: &usize| positions[*own] == Some(position) && table.columns[*own].default.is_some();
+            Some((table.clone(), (0..positions.len()).find(has_default)?))
+        })
+    }
+
+    /// A conflict target with the base table's column names.
+    pub(in crate::plan) fn conflict_target(&self, written: &IndexDefinition) -> Result<IndexDefinition, Error> {
+        let base_name = |name: &str| self.assigned_column(name, false).map(|at| self.base.columns[at].name.clone());
+        let rename = |text: &mut String| {
+            *text = stored::unqualified(text);
+            // In two steps, because the view may swap names.
+            let names = stored::columns(text);
+            for name in &names {
+                *text =
+                    stored::with_column_renamed(text, name, &format!("{} ", self.layers[0].table.find_column(name)?));
+            }
+            for name in &names {
+                let interim = format!("{} ", self.layers[0].table.find_column(name)?);
+                *text = stored::with_column_renamed(text, &interim, &base_name(name)?);
+            }
+            Ok::<_, Error>(())
+        };
+        let mut target = written.clone();
+        for key in &mut target.keys {
+            match &mut key.indexed {
+                Indexed::Column(name) => *name = base_name(name)?,
+                Indexed::Expression(text) => rename(text)?,
+            }
+        }
+        target.predicate.iter_mut().try_for_each(rename)?;
+        Ok(target)
+    }
+
+    /// The relation that shows the base table's rows as the first layer.
+    fn relation(&self, shown: Relation, reads: Vec<(Named, Vec<usize>)>) -> Relation {
+        let of_layer = |layer: &Layer| {
+            let view = layer.table.view.as_ref()?;
+            Some((layer.conditions.clone(), view.security_barrier == Some(true)))
+        };
+        let conditions = self.layers.iter().rev().filter_map(of_layer).collect();
+        let overlay = Overlay { columns: shown.columns, values: self.values.clone(), reads, conditions };
+        let mut columns = Relation::of_table(&self.base, None).columns;
+        columns.iter_mut().for_each(|column| column.name.clear());
+        Relation { columns, overlay: Some(overlay), ..shown }
+    }
+}
+
+impl Binder<'_> {
+    /// The descriptor to bind a statement against that writes a view, or locks its rows if there is no `event`.
+    pub(in crate::plan) fn base_of_view(
+        &mut self,
+        view: &Arc<Table>,
+        event: Option<TriggerEvent>,
+    ) -> Result<Arc<Table>, Error> {
+        let mut written = self.resolve_view(view, event)?;
+        let base = Arc::new(Table::clone(&written.base));
+        written.base = base.clone();
+        if written.layers.iter().any(|layer| layer.table.view.as_ref().is_some_and(|it| it.check_option.is_some())) {
+            for layer in &mut written.layers {
+                layer.conditions = std::mem::take(&mut layer.conditions).into_iter().map(shareable).collect();
+            }
+        }
+        self.views.written.push(Arc::new(written));
+        Ok(base)
+    }
+
+    fn resolve_view(&mut self, table: &Arc<Table>, event: Option<TriggerEvent>) -> Result<WrittenView, Error> {
+        let role = self.views.checked_as.clone();
+        let layer =
+            |positions, conditions| Layer { table: table.clone(), role, positions, read: Vec::new(), conditions };
+        let Some(view) = &table.view else {
+            let all = 0..table.columns.len();
+            let (values, positions) = (all.clone().map(Expr::Column).collect(), all.map(Some).collect());
+            return Ok(WrittenView { layers: vec![layer(positions, Vec::new())], base: table.clone(), values, event });
+        };
+        if event.is_some_and(|event| table.has_instead_trigger(event)) {
+            return Err(Error::unsupported("writing to a view with an INSTEAD OF trigger", ""));
+        }
+        let assigns = matches!(event, Some(TriggerEvent::Insert | TriggerEvent::Update));
+        if let Some(reason) = view.updatability.obstacle(assigns) {
+            return Err(not_updatable(table, event, reason));
+        }
+        self.in_view(table, view, |binder, query| {
+            let (Ok((_, select, name, alias)), Updatability::Through { columns, .. }) =
+                (single_table(query), &view.updatability)
+            else {
+                return Err(Error::internal("an updatable view does not select from one table"));
+            };
+            let name = binder.table_name(name)?;
+            let below = binder.table(&name)?;
+            let mut written = binder.resolve_view(&below, event)?;
+            let (values, conditions) = binder.bind_layer(&mut written, select, &name, alias)?;
+            let position = |id: &Option<usize>| written.layers[0].positions[below.position((*id)?)];
+            let positions = columns.iter().map(position).collect();
+            written.layers.insert(0, layer(positions, conditions));
+            Ok(WrittenView { values, ..written })
+        })
+    }
+
+    /// Binds the select list and the condition of a view over the layers `below`.
+    fn bind_layer(
+        &mut self,
+        below: &mut WrittenView,
+        select: &ast::Select,
+        name: &crate::parse::TableName,
+        alias: Option<&ast::TableAlias>,
+    ) -> Result<(Vec<Expr>, Vec<Expr>), Error> {
+        let (table, named) = (below.layers[0].table.clone(), Named::default());
+        let mut relation = Relation { named: Some(named.clone()), ..Relation::of_table(&table, None) };
+        self.apply_names(&mut relation, name, alias)?;
+        if table.view.is_some() {
+            relation = below.relation(relation, Vec::new());
+        }
+        self.level = Level::new(Some(relation), Clause::Output);
+        self.level.use_all();
+        let mut output = Output::default();
+        select.projection.iter().try_for_each(|item| self.select_item(item, &mut output))?;
+        let condition = select.selection.as_ref().map(|it| self.bind_condition(it, Clause::Where)).transpose()?;
+        if self.level.uses_key() {
+            return Err(Error::unsupported("writing through a view that uses ctid of a table without a key", ""));
+        }
+        below.layers[0].read = named.positions();
+        Ok((output.exprs.into_iter().map(shareable).collect(), conjuncts(condition)))
+    }
+
+    /// The view for which [`Binder::base_of_view`] has returned this very descriptor.
+    pub(in crate::plan) fn written_view(&self, table: &Table) -> Option<Arc<WrittenView>> {
+        self.views.written.iter().find(|written| std::ptr::eq(&*written.base, table)).cloned()
+    }
+
+    /// The relation of a written view. `shown` has its names, and gets its privileges.
+    pub(in crate::plan) fn overlaid(
+        &mut self,
+        view: &WrittenView,
+        mut shown: Relation,
+        on: fn(Named) -> On,
+    ) -> Relation {
+        let mut reads = Vec::new();
+        for layer in &view.layers {
+            let named = Named::default();
+            self.need_as(layer.role.clone(), &layer.table, Privileges::SELECT, on(named.clone()), None);
+            match shown.named {
+                None => shown.named = Some(named),
+                Some(_) => reads.push((named, layer.read.clone())),
+            }
+        }
+        view.relation(shown, reads)
+    }
+
+    /// The conjuncts of a WHERE clause, with those of the views that the level writes or locks through.
+    pub(in crate::plan) fn with_view_conditions(&mut self, mut filter: Vec<Expr>) -> Result<Vec<Expr>, Error> {
+        for relation in 0..self.level.relations.len() {
+            let Some(overlay) = &self.level.relations[relation].overlay else { continue };
+            let (mut layers, mut is_guarded) = (overlay.conditions.clone(), false);
+            for condition in layers.iter_mut().flat_map(|(conditions, _)| conditions) {
+                condition.map_columns(&mut |column| self.level.hidden_place(relation, column, None));
+            }
+            // A barrier also protects the rows that the layers below it hide.
+            while let Some((conditions, is_barrier)) = layers.pop() {
+                is_guarded |= is_barrier;
+                filter = match is_guarded {
+                    true => guarded(conditions.into_iter().map(shareable).collect(), filter),
+                    false => conditions.into_iter().chain(filter).collect(),
+                };
+            }
+            if is_guarded && !self.level.lateral.is_empty() {
+                return Err(Error::unsupported("LATERAL beside a security barrier view that is written or locked", ""));
+            }
+        }
+        Ok(filter)
+    }
+
+    /// The check options of the views through which `table` is written, the lowest first.
+    pub(in crate::plan) fn view_checks(&self, table: &Table) -> Result<Vec<RowCheck>, Error> {
+        let Some(written) = self.written_view(table).filter(|it| it.event != Some(TriggerEvent::Delete)) else {
+            return Ok(Vec::new());
+        };
+        let shows_row = self.context.rights()?.has(&table.acl, Privileges::SELECT, |_| false);
+        let (mut checks, mut is_cascaded) = (Vec::new(), false);
+        for Layer { table, conditions, .. } in &written.layers {
+            let option = table.view.as_ref().and_then(|view| view.check_option);
+            is_cascaded |= option == Some(CheckOption::Cascaded);
+            if (is_cascaded || option.is_some()) && !conditions.is_empty() {
+                let message = format!("new row violates check option for view \"{}\"", table.name);
+                let error = Error::new(WITH_CHECK_OPTION_VIOLATION, message);
+                checks
+                    .insert(0, RowCheck { condition: Expr::And(conditions.clone()), computed: None, error, shows_row });
+            }
+        }
+        Ok(checks)
+    }
+}

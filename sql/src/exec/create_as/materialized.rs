@@ -1,0 +1,117 @@
+//! Fills a materialized view, for CREATE and REFRESH.
+//!
+//! A plain refresh writes all rows into new storage, as TRUNCATE and INSERT would. A concurrent one leaves the catalog
+//! alone and writes only the differences, so readers neither wait nor retry. The DDL lock on the view orders refreshes.
+
+use std::collections::HashMap;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{insert_all, new_table, require_same_tables};
+use crate::answer::{CommandTag, Notice};
+use crate::cancel::{check_interrupt, yield_now};
+use crate::error::{Error, SqlState};
+use crate::exec::collected::Collected;
+use crate::exec::source::TableRows;
+use crate::exec::write::Changes;
+use crate::exec::{Run, SelectStream, StatementContext, ddl};
+use crate::parse::Ddl;
+use crate::parse::ddl::Change;
+use crate::plan::access::Access;
+use crate::plan::names::find_table;
+use crate::plan::select::SelectPlan;
+use crate::plan::target::Target;
+use crate::storage::Transaction;
+use crate::value::Row;
+
+/// Runs CREATE or REFRESH MATERIALIZED VIEW with data.
+pub(in crate::exec) async fn fill_view(
+    statement: &Ddl,
+    query: &SelectPlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    notices: &mut Vec<Notice>,
+) -> Result<CommandTag, Error> {
+    let earlier = notices.len();
+    ddl::run(statement, false, &run.context, transaction, notices).await?;
+    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
+    match &statement.change {
+        Change::Refresh { name, concurrently, .. } => {
+            let planned = find_table(&run.context.catalog, &run.context, name)?;
+            let table = find_table(&context.catalog, &context, name)?;
+            // A materialized view cannot be replaced, so the same id means the same query.
+            require_same_tables(run, &context, (planned.id == table.id).then_some(table.id))?;
+            if *concurrently {
+                write_differences(context.binder().target(table.clone())?, query, run, transaction).await?;
+            } else {
+                insert_all(table, query, &context, run, transaction).await?;
+            }
+            Ok(CommandTag::plain(statement.tag))
+        }
+        Change::CreateView(create) => {
+            if notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str()) {
+                return Ok(CommandTag::plain(statement.tag));
+            }
+            require_same_tables(run, &context, None)?;
+            let count = insert_all(new_table(&create.name, &context)?, query, &context, run, transaction).await?;
+            Ok(CommandTag::counted("SELECT", count))
+        }
+        _ => Err(Error::internal("a statement fills no view")),
+    }
+}
+
+async fn write_differences(
+    target: std::sync::Arc<Target>,
+    query: &SelectPlan,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    // Rows are compared in their stored form, which also works for types without equality.
+    let digest = |row: &Row| target.codec.encode(row).map(|stored| xxh3_128(&stored));
+    let stored_rows = || TableRows::new(Access::whole_rows(target.table.clone()));
+    // The number of stored rows with each digest that the query has not returned.
+    let mut obsolete: HashMap<u128, u64> = HashMap::new();
+    let mut stored = stored_rows();
+    while let Some(page) = stored.next(transaction).await? {
+        for found in page {
+            *obsolete.entry(digest(&found.row)?).or_default() += 1;
+        }
+        quorate_budget::check()?;
+        check_interrupt()?;
+    }
+    let (mut added, mut stream) = (Collected::default(), SelectStream::new(query, run)?);
+    while let Some(rows) = stream.next(query, run, transaction).await? {
+        for row in rows {
+            if !take_one(&mut obsolete, digest(&row)?) {
+                added.push(row, run)?;
+            }
+        }
+        yield_now().await;
+    }
+    let (mut changes, mut stored) = (Changes::new(target.clone(), None, run), stored_rows());
+    while !obsolete.is_empty()
+        && let Some(page) = stored.next(transaction).await?
+    {
+        for found in page {
+            if take_one(&mut obsolete, digest(&found.row)?) {
+                changes.make(Some(found), None, Row::new(), transaction).await?;
+            }
+        }
+        check_interrupt()?;
+    }
+    for part in added.into_parts()? {
+        for row in part.rows()? {
+            check_interrupt()?;
+            changes.make(None, Some(row), Row::new(), transaction).await?;
+        }
+    }
+    changes.finish(transaction, None).await.map(drop)
+}
+
+/// Removes one occurrence from a multiset; false if it has none.
+fn take_one(counts: &mut HashMap<u128, u64>, digest: u128) -> bool {
+    match counts.remove(&digest) {
+        Some(count @ 2..) => counts.insert(digest, count - 1).is_none(),
+        found => found.is_some(),
+    }
+}
