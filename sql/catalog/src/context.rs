@@ -142,6 +142,10 @@ pub trait EvalContext: Send + Sync {
         let _ = (table, ty, pretty);
         text.to_owned()
     }
+    /// The query of a view as `pg_get_viewdef` prints it; lists are wrapped at `width`.
+    fn view_definition(&self, _view: &Table, _pretty: bool, _width: Option<usize>) -> Option<String> {
+        None
+    }
     /// The newest semantics that every binary in the grid implements.
     fn grid_semantics(&self) -> Semantics {
         Semantics::CURRENT

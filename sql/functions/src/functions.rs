@@ -48,6 +48,7 @@ mod system;
 mod time_format;
 mod timetz;
 mod user_types;
+mod views;
 
 use std::sync::Arc;
 

@@ -30,6 +30,7 @@ pub mod system_lookup;
 pub mod target;
 pub mod upsert;
 pub mod values;
+pub mod views;
 pub mod write;
 
 mod aggregates;

@@ -296,6 +296,10 @@ impl EvalContext for StatementContext {
         self.binder().deparse(table, &text, ty, pretty).unwrap_or(text)
     }
 
+    fn view_definition(&self, view: &Table, pretty: bool, width: Option<usize>) -> Option<String> {
+        self.binder().print_view(view, pretty, width)
+    }
+
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         if table.is_temporary() {
             return self.remembered.temporary.statistics(table);

@@ -40,6 +40,9 @@ pub(crate) async fn run(
         (Change::CreateTable(create), Some(query)) => {
             create_as::run(create, query, run, transaction, notices).await.map(|tag| (tag, None))
         }
+        (_, Some(query)) => {
+            Box::pin(create_as::fill_view(statement, query, run, transaction, notices)).await.map(|tag| (tag, None))
+        }
         // Online builds and side snapshots cannot see temporary tables.
         _ => ddl::run(statement, alone && !scope.temporary_ids, context, transaction, notices)
             .await
@@ -57,6 +60,7 @@ pub(crate) fn creates_temporary(change: &Change, context: &StatementContext) -> 
         | Change::CreateSequence { name, .. }
         | Change::Type(TypeStatement::Create(name, _)) => name,
         Change::Routine(RoutineStatement::Create(create)) => &create.name,
+        Change::CreateView(create) if ddl::is_promoted_to_temporary(create, context) => return Ok(true),
         Change::CreateView(create) => &create.name,
         _ => return Ok(false),
     };

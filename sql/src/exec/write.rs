@@ -2,6 +2,8 @@
 //!
 //! A statement never reads what it has written itself. Rows that it has to know first for that are [`Collected`]; what it holds for RETURNING counts against `work_memory` (53200).
 
+mod row_checks;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -41,6 +43,7 @@ pub struct Written {
 pub(super) struct Changes<'a> {
     writer: RowWriter,
     returning: Option<&'a Returning>,
+    checks: &'a [crate::plan::views::RowCheck],
     pub(super) run: &'a Run,
     written: Written,
     /// Bytes of RETURNING's rows.
@@ -50,7 +53,14 @@ pub(super) struct Changes<'a> {
 impl<'a> Changes<'a> {
     pub(super) fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
         let check = if run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
-        Changes { writer: RowWriter::new(target, check), returning, run, written: Written::default(), held: 0 }
+        Changes {
+            writer: RowWriter::new(target, check),
+            returning,
+            checks: &[],
+            run,
+            written: Written::default(),
+            held: 0,
+        }
     }
 
     /// Whether there is a RETURNING clause.
@@ -67,6 +77,9 @@ impl<'a> Changes<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         self.writer.change(old.as_ref(), new.as_deref_mut(), &self.run.context, transaction).await?;
+        if let Some(new) = new.as_ref().filter(|_| !self.checks.is_empty()) {
+            Box::pin(row_checks::check_row(self.checks, new, self.run, transaction)).await?;
+        }
         self.written.count += 1;
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {
             row.extend(beside);
@@ -119,6 +132,7 @@ pub async fn insert(
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
+    changes.checks = &plan.checks;
     let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
     // An upsert asks for many keys at once; else no more than one whole row is held.
     let at_once = if upserter.is_some() { BATCH_ROWS } else { 1 };
@@ -178,6 +192,7 @@ pub async fn change(
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run);
+    changes.checks = &plan.checks;
     match &plan.found_by {
         Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,

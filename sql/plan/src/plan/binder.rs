@@ -106,6 +106,7 @@ pub struct Binder<'a> {
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
     pub(super) names: NameLookups,
+    pub(super) views: super::views::ViewState,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
     /// Relations that FOR UPDATE or FOR SHARE locks so far.
@@ -158,6 +159,7 @@ impl<'a> Binder<'a> {
             returned_xmax: None,
             sequences: Vec::new(),
             names: NameLookups::default(),
+            views: Default::default(),
             shows_catalog: false,
             locking: 0,
             may_wait: false,
@@ -299,6 +301,7 @@ impl<'a> Binder<'a> {
                 found => found,
             };
             let Some(mut found) = found else { continue };
+            found.expr.push_away(0, levels);
             found.expr.push_out(levels);
             return Ok(found);
         }

@@ -98,6 +98,11 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
     fn body(&mut self, body: &mut Body) -> Result<(), Error> {
         match body {
+            Body::Insert(insert) => self.row_checks(&mut insert.checks, &insert.target.table)?,
+            Body::Change(change) => self.row_checks(&mut change.checks, &change.target.table)?,
+            _ => {}
+        }
+        match body {
             Body::Select(plan) => self.query(plan, None),
             Body::CopyOut(plan, _) => self.query(plan, None),
             Body::Insert(insert) => {

@@ -8,7 +8,7 @@ use super::binder::{Binder, Typed};
 use super::collation::Collation;
 use super::domains::Declaration;
 use super::expression::Expr;
-use super::level::{Level, RelationColumn};
+use super::level::{Level, Relation, RelationColumn};
 use super::operators::unnested;
 use super::user_types::row_type;
 use crate::catalog::Catalog;
@@ -72,9 +72,13 @@ fn construct(ty: Type, items: Vec<Expr>) -> Typed {
 impl Level {
     /// The relation's row as one value, which is NULL where an outer join found no row.
     fn whole_row(&mut self, relation: usize, catalog: &Catalog, position: Option<u32>) -> Typed {
-        let columns: Vec<RelationColumn> = self.relations[relation].visible_columns().to_vec();
-        let mut items: Vec<Expr> =
-            (0..columns.len()).map(|n| Expr::Column(self.place(relation, n, position))).collect();
+        let found = &self.relations[relation];
+        // As in PostgreSQL, a whole row in stored text has the columns that its table has now.
+        let (indexes, columns): (Vec<usize>, Vec<RelationColumn>) = match catalog.table_by_id(found.table) {
+            Some(table) if found.is_pinned => Relation::of_table(table, None).columns.into_iter().enumerate().unzip(),
+            _ => found.visible_columns().into_iter().map(|n| (n, found.shown_columns()[n].clone())).unzip(),
+        };
+        let mut items: Vec<Expr> = indexes.into_iter().map(|n| self.value(relation, n, position)).collect();
         let collation = Collation::of_column(columns.iter().find_map(|column| column.collation.as_ref()));
         if self.scalar_functions.contains(&relation) {
             return Typed { collation, ..Typed::new(items.swap_remove(0), columns[0].ty.clone()) };
@@ -110,6 +114,7 @@ impl Binder<'_> {
             let Some(relation) = level.visible().find(is_named) else { continue };
             let mut row = level.whole_row(relation, self.catalog, position);
             if distance > 0 {
+                row.expr.push_away(0, distance);
                 row.expr.push_out(distance);
             }
             return Some(row);
@@ -163,13 +168,17 @@ impl Binder<'_> {
     /// The names and values that `(record).*` or `relation.*` expands to.
     pub(super) fn all_fields(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, Error> {
         let record = self.expression(expr)?;
-        let fields = record.ty.fields().ok_or_else(|| match record.ty.is_record() {
+        record.ty.fields().ok_or_else(|| match record.ty.is_record() {
             true => Error::new(SqlState::WRONG_OBJECT_TYPE, "record type has not been registered"),
             false => {
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("type {} is not composite", record.ty.plain_name()))
             }
         })?;
-        Ok(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), self.collated_field(&record, n))).collect())
+        Ok(self
+            .nameable_fields(&record.ty)
+            .into_iter()
+            .map(|(name, n)| (name, self.collated_field(&record, n)))
+            .collect())
     }
 
     /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.
@@ -207,7 +216,7 @@ impl Binder<'_> {
 
     /// `(value).name`: a field, or else the function `name(value)`.
     fn field_named(&mut self, value: Typed, name: &str) -> Result<Typed, Error> {
-        if let Some(index) = value.ty.fields().and_then(|fields| fields.iter().position(|field| field.name == name)) {
+        if let Some((_, index)) = self.nameable_fields(&value.ty).into_iter().find(|(field, _)| field == name) {
             let declared =
                 self.catalog.field_domains(&value.ty).nth(index).filter(|_| matches!(value.ty, Type::User(_)));
             let declaration = declared.map_or(Declaration::Unknown, |(_, domain)| Declaration::of(domain));

@@ -15,6 +15,7 @@ use crate::plan::expression::Expr;
 use crate::plan::operator::{self, Operator};
 use crate::plan::relational::SetKind;
 use crate::plan::select::{SortKey, Source, conjunction};
+use crate::plan::views::barrier::is_barrier;
 
 /// After this many operators have been planned, each further one is planned in only one way. Nested queries would
 /// otherwise take exponential time.
@@ -107,7 +108,11 @@ impl Optimizer<'_, '_> {
             Rel::Map { input, values } => self.plan_map(input, values, need),
             Rel::Group { input, grouping } => self.plan_group(input, grouping, need),
             Rel::Sort { input, keys } => self.plan_sort(input, keys, need),
-            Rel::Limit { input, .. } if !need.order.is_empty() && !is_sorted(input) => Ok(None),
+            Rel::Limit { input, limit, offset, .. }
+                if !need.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
+            {
+                Ok(None)
+            }
             Rel::Limit { input, limit, offset, ties } => {
                 let goal = limit_goal(limit.as_ref(), offset.as_ref(), need.goal);
                 let Some(input) = self.plan(input, &Need { goal, ..need.and(ties.iter().copied()) })? else {

@@ -1,6 +1,8 @@
 //! Planning the parts of a query that run repeatedly: subqueries in expressions, and the uncorrelated inputs of
 //! correlated plans, which are read once and kept.
 
+mod row_checks;
+
 use super::Optimizer;
 use super::logical::{Columns, Id, Rel};
 use super::lower::Scopes;
