@@ -34,6 +34,7 @@ pub mod target;
 pub mod upsert;
 pub mod values;
 pub mod variables;
+pub mod views;
 pub mod write;
 
 mod aggregates;

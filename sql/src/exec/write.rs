@@ -5,6 +5,8 @@
 //! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
 //! those writes. The statement's own reads are then isolated by its mark.
 
+mod row_checks;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -46,6 +48,7 @@ pub struct Written {
 pub(super) struct Changes<'a> {
     writer: RowWriter,
     returning: Option<&'a Returning>,
+    checks: &'a [crate::plan::views::RowCheck],
     pub(super) run: &'a Run,
     written: Written,
     /// Bytes of RETURNING's rows.
@@ -62,6 +65,7 @@ impl<'a> Changes<'a> {
         Changes {
             writer: RowWriter::new(target, check),
             returning,
+            checks: &[],
             run,
             written: Written::default(),
             held: 0,
@@ -147,6 +151,9 @@ impl<'a> Changes<'a> {
         if self.has_effects {
             Box::pin(self.writer.write_held(transaction)).await?;
         }
+        if let Some(new) = new.as_ref().filter(|_| !self.checks.is_empty()) {
+            Box::pin(row_checks::check_row(self.checks, new, self.run, transaction)).await?;
+        }
         self.written.count += 1;
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {
             row.extend(beside);
@@ -214,6 +221,7 @@ pub async fn insert(
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
+    changes.checks = &plan.checks;
     let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
     // An upsert asks for many keys at once; else no more than one whole row is held.
     let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
@@ -280,6 +288,7 @@ pub async fn change(
     end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
+    changes.checks = &plan.checks;
     match &plan.found_by {
         Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,

@@ -116,6 +116,7 @@ pub struct Binder<'a> {
     pub(super) used_variables: Vec<UsedVariable>,
     pub(super) used_relations: Vec<UsedRelation>,
     pub(super) names: NameLookups,
+    pub(super) views: super::views::ViewState,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
     /// Relations that FOR UPDATE or FOR SHARE locks so far.
@@ -172,6 +173,7 @@ impl<'a> Binder<'a> {
             used_variables: Vec::new(),
             used_relations: Vec::new(),
             names: NameLookups::default(),
+            views: Default::default(),
             shows_catalog: false,
             locking: 0,
             may_wait: false,
@@ -320,6 +322,7 @@ impl<'a> Binder<'a> {
                 found => found,
             };
             let Some(mut found) = found else { continue };
+            found.expr.push_away(0, levels);
             found.expr.push_out(levels);
             return Ok(found);
         }
