@@ -30,11 +30,12 @@ mod pushdown;
 mod reader;
 mod referential_actions;
 pub mod relational;
-mod routines;
+pub(crate) mod routines;
 mod row_limits;
 mod row_writer;
 mod select;
 mod source;
+pub(crate) mod statement;
 mod upsert;
 pub(crate) mod verify;
 pub mod window;
@@ -58,9 +59,9 @@ pub use verify::IndexReport;
 pub use write::{Written, change, insert};
 
 use crate::error::{Error, SqlState};
-use crate::plan::Plan;
 use crate::plan::binder::Prerequisite;
 use crate::plan::expression::{Scope, Slot};
+use crate::plan::{Body, Plan};
 use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value, row_memory};
 
@@ -90,6 +91,35 @@ pub struct Run {
 }
 
 impl Run {
+    /// An execution inside another statement, whose context it continues.
+    fn within(plan: Arc<Plan>, context: StatementContext, parameters: Vec<Value>) -> Run {
+        Run {
+            plan,
+            parameters,
+            slots: Vec::new(),
+            work_memory: context.remembered.work_memory,
+            commits: false,
+            engine: context.remembered.engine.clone(),
+            materialized: Materialized::default(),
+            profile: None,
+            context,
+        }
+    }
+
+    /// Hides from this execution whatever routines write from now on.
+    pub(crate) fn ensure_read_point(&mut self, transaction: &mut dyn Transaction) {
+        let nesting = &mut self.context.nesting;
+        if nesting.point.is_none() && !nesting.has_no_tables {
+            nesting.point = Some(self.context.remembered.routines.read_point(&self.plan, transaction));
+        }
+    }
+
+    /// Whether it must go through [`run_parts`], which checks constraints only after its mark is dropped.
+    fn has_parts(&self) -> bool {
+        let Plan { shared_storage, effects, body, .. } = &*self.plan;
+        shared_storage.is_some() || (effects.calls_routines && effects.writers > 0 && !matches!(body, Body::CopyIn(_)))
+    }
+
     /// What expressions are evaluated with.
     pub fn scope(&self) -> Scope<'_> {
         Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots, arguments: &[] }
@@ -156,7 +186,10 @@ impl Run {
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
             Prerequisite::Calling(calling) => return evaluate::slot(calling, self, transaction).await,
-            Prerequisite::Unused => Value::Null,
+            Prerequisite::Unused => {
+                let named = self.context.nesting.relations.iter().find(|(slot, _)| *slot == self.slots.len());
+                return Ok(named.map_or(Slot::Value(Value::Null), |(_, rows)| Slot::Rows(rows.clone())));
+            }
             Prerequisite::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
             Prerequisite::List(select, element) => {
                 let rows = self.collect(select, transaction, usize::MAX).await?;

@@ -95,8 +95,6 @@ pub struct Session {
     serial: u64,
     /// Of the block, the oldest first.
     savepoints: Vec<Savepoint>,
-    /// Savepoints made in this session; each statement counts as one, since it may need one.
-    savepoints_made: u64,
     /// What ended the transaction of a block with savepoints: there is nothing left to go on with, or to commit.
     lost: Option<Error>,
     /// Portals bound after so many savepoints were made are gone.
@@ -105,8 +103,6 @@ pub struct Session {
     cursors: HashMap<String, Cursor>,
     /// What runs is one of several statements of a simple query, which are a block of their own.
     several: bool,
-    /// The session has tried to create a temporary object, so its transactions are wrapped.
-    has_temporary: bool,
     cache: Cache,
     notices: Vec<Notice>,
 }
@@ -126,6 +122,7 @@ impl Session {
         let identity = Arc::new(Identity::new(user, database_name, environment.process_id));
         let coordination =
             Coordination::new(database.clone(), environment.timer.clone(), environment.process_id, &identity.user);
+        let (engine, work_memory) = (environment.engine.clone(), environment.work_memory);
         Ok(Session {
             database,
             environment,
@@ -133,7 +130,7 @@ impl Session {
             settings,
             cancel: coordination.member.cancel.clone(),
             transaction_id: coordination.member.transaction.clone(),
-            remembered: Arc::new(Remembered::new(coordination)),
+            remembered: Arc::new(Remembered::new(coordination, engine, work_memory)),
             block: Block::None,
             block_began: None,
             chained_modes: TransactionModes::default(),
@@ -142,13 +139,11 @@ impl Session {
             wants_epoch: false,
             serial: 0,
             savepoints: Vec::new(),
-            savepoints_made: 0,
             lost: None,
             portals_end: None,
             statements: HashMap::new(),
             cursors: HashMap::new(),
             several: false,
-            has_temporary: false,
             cache: Cache::default(),
             notices: Vec::new(),
         })
@@ -273,7 +268,7 @@ impl Session {
         let mut notices = std::mem::take(&mut self.notices);
         notices.append(&mut self.remembered.coordination.warnings());
         notices.retain(|notice| self.settings.view().shows_notice(notice.severity));
-        notices.into_iter().map(NoticeMessage::from).collect()
+        notices.into_iter().map(NoticeMessage::from).chain(self.remembered.routines.take_notices()).collect()
     }
 
     /// Forgets a cancel request that came for what ran before.

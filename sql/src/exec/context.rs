@@ -1,6 +1,7 @@
 //! What functions may ask of the session while a statement runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::FutureExt as _;
@@ -9,10 +10,12 @@ use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 use super::Build;
 use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
+use super::relational::Engine;
+use super::routines::{Nesting, RoutineState, TopLevel};
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, OutdatedObject, Rights, SearchPath, Table, oids};
+use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, OutdatedObject, Rights, SearchPath, Table, denied, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
@@ -25,7 +28,7 @@ use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
 use crate::sequences::Numbers;
-use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, View, Wishes, check_privilege};
+use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, Settings, View, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
 use crate::storage::{Database, blocking, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
@@ -44,8 +47,6 @@ pub struct StatementContext {
     pub format: FormatSettings,
     /// All settings.
     pub settings: View,
-    /// Changes of settings that the statement asks for.
-    pub wishes: Wishes,
     /// Who and where.
     pub identity: Arc<Identity>,
     /// The tables, for `regclass`.
@@ -55,6 +56,8 @@ pub struct StatementContext {
     pub(crate) read_only: bool,
     pub(crate) cancel: CancelHandle,
     pub(crate) remembered: Arc<Remembered>,
+    pub(crate) top_level: Arc<TopLevel>,
+    pub(crate) nesting: Nesting,
 }
 
 /// What statements leave to the later ones of their session.
@@ -63,6 +66,11 @@ pub(crate) struct Remembered {
     pub coordination: Coordination,
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     pub cursor_rows: CursorRows,
+    pub routines: RoutineState,
+    pub engine: Arc<dyn Engine>,
+    /// Bytes that each stage of a statement may hold.
+    pub work_memory: usize,
+    has_temporary: AtomicBool,
     row_identifiers: Mutex<RowIdentifiers>,
     deferred: Mutex<Deferred>,
     /// The labels that the open transaction added, by their enum and sort key.
@@ -70,17 +78,30 @@ pub(crate) struct Remembered {
 }
 
 impl Remembered {
-    pub(crate) fn new(coordination: Coordination) -> Remembered {
+    pub(crate) fn new(coordination: Coordination, engine: Arc<dyn Engine>, work_memory: usize) -> Remembered {
         let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
         Remembered {
             numbers,
             coordination,
             temporary,
             cursor_rows,
+            routines: RoutineState::default(),
+            engine,
+            work_memory,
+            has_temporary: AtomicBool::new(false),
             row_identifiers: Mutex::default(),
             deferred,
             new_labels,
         }
+    }
+
+    /// Whether the session has tried to create a temporary object, so that all its transactions are wrapped.
+    pub(crate) fn has_temporary(&self) -> bool {
+        self.has_temporary.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_has_temporary(&self) {
+        self.has_temporary.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn new_labels(&self) -> MutexGuard<'_, BTreeSet<(u32, Vec<u8>)>> {
@@ -96,6 +117,7 @@ impl Remembered {
         self.numbers.forget_epochs();
         self.coordination.restore(Mark::default());
         self.deferred().reset();
+        self.routines.forget_transaction();
         let mut labels = self.new_labels();
         // Clearing a B-tree runs its destructor even if it is empty.
         if !labels.is_empty() {
@@ -170,14 +192,16 @@ impl EvalContext for StatementContext {
     }
 
     fn setting(&self, name: &str) -> Option<String> {
-        self.settings.get(name)
+        self.top_level.settings.changed_view().as_ref().unwrap_or(&self.settings).get(name)
     }
 
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
         check_privilege(name, self.rights()?.is_superuser)?;
-        let shown = self.settings.changed(name, value)?;
-        self.wishes.push(if local { SetScope::Local } else { SetScope::Session }, name, value);
-        Ok(shown)
+        let (name, scope) = (name.to_lowercase(), if local { SetScope::Local } else { SetScope::Session });
+        Ok(self
+            .change_settings(|settings| settings.set_text(scope, &name, Some(value)))?
+            .get(&name)
+            .unwrap_or_default())
     }
 
     fn database(&self) -> &str {
@@ -202,7 +226,8 @@ impl EvalContext for StatementContext {
     }
 
     fn user(&self) -> &str {
-        self.settings.role().unwrap_or(self.session_user())
+        let definer = self.nesting.definer.as_ref().map(|rights| rights.user.as_str());
+        definer.or(self.settings.role()).unwrap_or(self.session_user())
     }
 
     fn session_user(&self) -> &str {
@@ -210,7 +235,10 @@ impl EvalContext for StatementContext {
     }
 
     fn rights(&self) -> Result<Arc<Rights>, Error> {
-        self.identity.current_rights(&*self.database, &self.settings)
+        match &self.nesting.definer {
+            Some(rights) => Ok(rights.clone()),
+            None => self.identity.current_rights(&*self.database, &self.settings),
+        }
     }
 
     fn search_path(&self) -> Result<SearchPath<'_>, Error> {
@@ -362,6 +390,31 @@ impl virtual_tables::Gateways for StatementContext {
 }
 
 impl StatementContext {
+    /// The number of trigger functions in progress.
+    pub fn trigger_depth(&self) -> u32 {
+        self.nesting.trigger_depth
+    }
+
+    /// Changes the settings for the rest of the top-level statement, and for the session if that succeeds.
+    pub(super) fn change_settings(
+        &self,
+        change: impl FnOnce(&mut Settings) -> Result<(), Error>,
+    ) -> Result<View, Error> {
+        self.top_level.settings.change(change, |old, new| {
+            let name = if new.authorization() != old.authorization() {
+                "session_authorization"
+            } else if new.role() != old.role() {
+                "role"
+            } else {
+                return Ok(());
+            };
+            if self.nesting.definer.is_some() {
+                return Err(denied(format!("cannot set parameter \"{name}\" within security-definer function")));
+            }
+            self.identity.current_rights(&*self.database, new).map(drop)
+        })
+    }
+
     /// Counts what the statement does with a table.
     pub(super) fn count(&self, table: &Table, used: TableUse) {
         if table.is_temporary() {

@@ -21,9 +21,6 @@ use crate::plan::routine_call::{Callee, DomainCondition, call_result};
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// The memory of each stage in a routine that a stored expression calls.
-const STORED_WORK_MEMORY: usize = 16 << 20;
-
 /// Evaluates expressions over `row`, in order.
 pub(crate) async fn values(
     exprs: &[Expr],
@@ -239,15 +236,6 @@ impl StoredEvaluator {
 /// The execution of a trivial query in `context`.
 fn execution_in(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
-    Ok(Run {
-        plan: Arc::new(Plan::new(&parsed[0], &context.catalog, context, &[], &[])?),
-        context: context.clone(),
-        parameters: Vec::new(),
-        slots: Vec::new(),
-        work_memory: STORED_WORK_MEMORY,
-        commits: false,
-        engine: Arc::new(super::relational::NoEngine),
-        materialized: Default::default(),
-        profile: None,
-    })
+    let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[])?;
+    Ok(Run::within(Arc::new(plan), context.clone(), Vec::new()))
 }

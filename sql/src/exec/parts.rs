@@ -70,7 +70,15 @@ pub async fn run_parts(
     transaction: &mut dyn Transaction,
 ) -> Result<Written, Error> {
     let (plan, mut end) = (run.plan.clone(), StatementEnd::default());
-    let marked = Marked::new(transaction, plan.shared_storage.as_deref().unwrap_or_default());
+    let point = run.context.nesting.point.clone();
+    let storage_ids = match &point {
+        Some(point) => point.storage_to_mark_at_once(),
+        None => plan.shared_storage.clone().unwrap_or_default(),
+    };
+    if let Some(point) = point.as_ref().filter(|_| !storage_ids.is_empty()) {
+        point.switch_off(transaction);
+    }
+    let marked = Marked::new(transaction, &storage_ids);
     let mut unread = Vec::new();
     for prerequisite in &plan.prerequisites {
         let slot = match prerequisite {
@@ -90,6 +98,9 @@ pub async fn run_parts(
         run_body(body, run, marked.transaction, &mut end).await?;
     }
     drop(marked);
+    if let Some(point) = point.filter(|_| !matches!(plan.body, Body::CopyOut(..) | Body::Utility(_))) {
+        point.switch_off(transaction);
+    }
     end.finish(run, transaction).await?;
     Ok(written)
 }

@@ -146,7 +146,7 @@ pub async fn explain_analyze(
     // These are the reads of earlier statements.
     transaction.take_read_counters();
     let began = Instant::now();
-    let rows = if run.plan.shared_storage.is_some() {
+    let rows = if run.has_parts() {
         run_parts(run, database, transaction).await?.rows.len()
     } else {
         run.prepare(database, transaction).await?;

@@ -41,6 +41,8 @@ pub(super) struct Cursor {
     outlived: bool,
     /// An error has ended its query.
     failed: bool,
+    /// Keeps routines from opening a cursor with the same name.
+    _name: Arc<str>,
 }
 
 impl Session {
@@ -57,7 +59,7 @@ impl Session {
             return Err(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message)
                 .with_hint("Begin a transaction, or declare the cursor WITH HOLD."));
         }
-        if self.cursors.contains_key(&declare.name) {
+        if self.cursor_columns(&declare.name).is_ok() {
             let message = format!("cursor \"{}\" already exists", declare.name);
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, message));
         }
@@ -83,7 +85,17 @@ impl Session {
             return Err(self.too_much(ALONE));
         }
         let (savepoints, hold) = (self.savepoints_made(), declare.hold);
-        self.cursors.insert(declare.name.clone(), Cursor { rows, savepoints, hold, outlived: alone, failed: false });
+        self.cursors.insert(
+            declare.name.clone(),
+            Cursor {
+                rows,
+                savepoints,
+                hold,
+                outlived: alone,
+                failed: false,
+                _name: self.remembered.routines.reserve_cursor_name(&declare.name),
+            },
+        );
         if alone {
             if let Err(error) = self.check_held(self.held_bytes(|_| true), ALONE) {
                 self.cursors.remove(&declare.name);
@@ -101,6 +113,14 @@ impl Session {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
                 .with_hint("Use FETCH with NEXT, FORWARD, a positive count or ALL."));
         };
+        if let Some(columns) = self.remembered.routines.cursor_columns(&fetch.cursor) {
+            let rows = self.remembered.routines.fetch(&fetch.cursor, count)?;
+            return Ok(if fetch.moves {
+                Execution::Done(CommandTag::counted("MOVE", rows.len() as u64))
+            } else {
+                Execution::Rows(RowStream::held(Some(columns), rows, CommandTag::plain("FETCH")))
+            });
+        }
         let deadline = self.deadline();
         let cursor = self.cursors.get_mut(&fetch.cursor).ok_or_else(|| missing(&fetch.cursor))?;
         if let (false, Some(lost)) = (cursor.outlived, &self.lost) {
@@ -156,7 +176,8 @@ impl Session {
     /// # Errors
     /// 34000.
     pub fn cursor_columns(&self, name: &str) -> Result<Arc<[Column]>, Error> {
-        self.cursors.get(name).map(|cursor| cursor.rows.columns().into()).ok_or_else(|| missing(name))
+        let own = self.cursors.get(name).map(|cursor| cursor.rows.columns().into());
+        own.or_else(|| self.remembered.routines.cursor_columns(name)).ok_or_else(|| missing(name))
     }
 
     /// The columns of what a FETCH gives now; `None` if it gives no rows.
@@ -166,14 +187,14 @@ impl Session {
 
     /// CLOSE.
     pub(super) fn close_cursor(&mut self, name: &str) -> Result<(), Error> {
-        self.cursors.remove(name).map(drop).ok_or_else(|| missing(name))
+        self.cursors.remove(name).map_or_else(|| self.remembered.routines.close_cursor(name), |_| Ok(()))
     }
 
     /// Before a statement that may change what cursors are about to read.
     pub(super) async fn settle_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let changes = statement.may_change() && self.cursors.values().any(|cursor| !cursor.rows.is_read());
         let read = if changes { self.read_cursors(|_| true, BEFORE_CHANGE).await } else { Ok(()) };
-        self.remembered.cursor_rows.begin_statement(self.savepoints_made + 1);
+        self.remembered.cursor_rows.begin_statement(self.savepoints_made() + 1);
         read
     }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::Session;
 use super::prepared::Compiled;
-use super::roles::present_catalog;
 use super::statement::{End, interrupted};
 use super::streams::Execution;
 use crate::answer::{CommandTag, Notice};
@@ -17,6 +16,7 @@ use crate::cancel::interruptible;
 use crate::catalog::{Acl, Rights, denied};
 use crate::databases::{DatabaseInfo, Locale};
 use crate::error::{Error, SqlState};
+use crate::exec::statement::present_catalog;
 use crate::parse::database::{CreateDatabase, DatabaseAction, DatabaseStatement};
 use crate::parse::ddl::Change;
 use crate::parse::privileges::{Grant, Objects, Owned};

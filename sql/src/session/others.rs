@@ -4,14 +4,9 @@ use super::Session;
 use super::api::TransactionStatus;
 use super::transaction::Block;
 use crate::board::Termination;
-use crate::catalog::denied;
-use crate::context::EvalContext as _;
 use crate::coordination::Notification;
 use crate::error::{Error, SqlState};
-use crate::exec::StatementContext;
-use crate::parse::{Role, SetDefault, SetValue};
-use crate::settings::{Settings, check_privilege, unknown_setting};
-use crate::storage::{Transaction, current_catalog};
+use crate::settings::{Settings, check_privilege};
 
 impl Session {
     /// Before its first statement: takes over the settings of its database and its user. Those of the startup message come after them.
@@ -91,45 +86,4 @@ impl Session {
         }
         if self.past.is_some() { Err(Error::read_only("LOCK TABLE")) } else { Ok(()) }
     }
-}
-
-/// ALTER DATABASE and ALTER ROLE. Errors: 42501, 3D000, 0A000 for another database, and those of SET.
-pub(super) async fn set_default(
-    statement: &SetDefault,
-    context: &StatementContext,
-    transaction: &mut dyn Transaction,
-) -> Result<(), Error> {
-    statement.database.iter().try_for_each(|name| context.require_own_database(name))?;
-    let role = match &statement.role {
-        Role::All => None,
-        Role::Current => Some(context.user()),
-        Role::Named(name) => Some(&**name),
-    };
-    let rights = context.rights()?;
-    if let Some(role) = role.filter(|_| statement.value != Some(SetValue::Default)) {
-        rights.of(role)?;
-    }
-    match role {
-        Some(role) if role == rights.user || rights.manages(role) => {}
-        Some(role) => return Err(denied(format!("permission denied to alter role \"{role}\""))),
-        None if rights.is_superuser => {}
-        None => {
-            let catalog = current_catalog(transaction).await?;
-            rights.require_owner(&catalog.acl().database, "database", &context.identity.database)?;
-        }
-    }
-    // It would choose the role of all, or keep them out.
-    if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
-        return Err(denied("must be superuser to set a default for parameter \"role\" that applies to all roles"));
-    }
-    let (name, settings) = (statement.name.as_deref(), &context.settings);
-    name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;
-    let value = match (name, &statement.value) {
-        (Some(name), Some(SetValue::Values(parts))) => Some(settings.as_default(name, parts)?),
-        (Some(name), None) => {
-            Some(settings.as_default(name, &[settings.get(name).ok_or_else(|| unknown_setting(name))?])?)
-        }
-        _ => None,
-    };
-    context.remembered.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
 }

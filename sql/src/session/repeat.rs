@@ -4,13 +4,14 @@
 //! writes are taken back and it runs again, at a new moment and with the locks that it has.
 
 use super::prepared::Compiled;
-use super::statement::{Attempted, HELD_BACK_BYTES_MAX, Outcome, Surroundings, backoff, finish, perform, plan, valid};
+use super::statement::{Attempted, HELD_BACK_BYTES_MAX, Surroundings, backoff, finish, plan};
 use super::transaction::Open;
 use crate::board::AdvisoryLock;
 use crate::cancel::within;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::Run;
+use crate::exec::statement::{Outcome, perform, valid};
 use crate::storage::Isolation;
 use crate::value::Value;
 
@@ -28,14 +29,15 @@ pub(super) async fn repeatably(
 ) -> Result<Attempted, Error> {
     let (remembered, hold) = (&surroundings.remembered, hold.max(HELD_BACK_BYTES_MAX));
     let (coordination, savepoint) = (&remembered.coordination, surroundings.savepoint);
-    let marks = (remembered.deferred().mark(), coordination.mark());
+    let marks = (remembered.deferred().mark(), coordination.mark(), remembered.routines.checkpoint());
     let mut again = surroundings.clone();
     let mut attempt = 1;
     open.transaction.savepoint(savepoint);
     loop {
         let mut notices = Vec::new();
         let performed = async {
-            let outcome = perform(&mut run, &again, &mut *open.transaction, hold, &mut notices).await?;
+            let mode = again.mode(&run.plan, hold);
+            let outcome = perform(&mut run, mode, &mut *open.transaction, &mut notices).await?;
             let goes_on = matches!(outcome, Outcome::Rows(_, Some(_)) | Outcome::CopyOut(_));
             let view = if goes_on { open.transaction.detach_view().await? } else { None };
             finish(&outcome, &again, &mut *open.transaction, &mut notices).await?;
@@ -60,6 +62,8 @@ pub(super) async fn repeatably(
         remembered.deferred().restore(&marks.0);
         coordination.restore(marks.1);
         coordination.undo_statement();
+        remembered.routines.roll_back_to(savepoint, &mut *open.transaction);
+        remembered.routines.rewind(&marks.2);
         if let Some(lock) = wanted {
             await_lock(coordination, lock, &again).await?;
         } else {
@@ -69,6 +73,8 @@ pub(super) async fn repeatably(
             }
         }
         open.transaction.restart_statement().await?;
+        // Its read point must not outlast the attempt.
+        drop(run);
         run = plan(compiled, parameters, &again, open).await?;
     }
 }

@@ -6,17 +6,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Session;
-use super::statement::Surroundings;
 use crate::answer::{CommandTag, Notice};
 use crate::catalog::{Catalog, GridRole, Rights, Roles, RolesChange, denied, no_role};
 use crate::error::{Error, SqlState};
+use crate::exec::statement::{conceal, present_catalog};
 use crate::format::{FormatSettings, parse_timestamptz};
 use crate::parse::RoleStatement;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::{RoleChange, RoleOptions};
-use crate::plan::Plan;
 use crate::storage::databases::DATABASES_LEVEL;
-use crate::storage::{Database, TransactionOptions, current_catalog, repeated};
+use crate::storage::repeated;
 
 /// The feature level that introduced roles.
 const ROLES_LEVEL: u32 = 2;
@@ -25,28 +24,6 @@ fn has_dependents(role: &str) -> Error {
     let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .with_hint("Use REASSIGN OWNED and DROP OWNED first, in every database.")
-}
-
-pub(super) async fn present_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
-    repeated(|| async {
-        let mut transaction = database.begin(&TransactionOptions { read_only: true, ..Default::default() })?;
-        let catalog = current_catalog(&mut *transaction).await?;
-        transaction.commit().await.map(|()| catalog)
-    })
-    .await
-}
-
-/// 42501 unless a plan that was made with `catalog` may run. `reads_past`: then it is the privileges of now that count.
-pub(super) async fn authorize(
-    plan: &Plan,
-    rights: &Rights,
-    catalog: &Catalog,
-    reads_past: bool,
-    surroundings: &Surroundings,
-) -> Result<(), Error> {
-    let present = if reads_past { Some(present_catalog(&*surroundings.database).await?) } else { None };
-    let present = present.map(|stored| surroundings.remembered.temporary.merge(stored));
-    plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(catalog)))
 }
 
 impl Session {
@@ -72,19 +49,7 @@ impl Session {
 
     /// Takes the values out of a violated constraint's error, if they are of a table that the user may not read.
     pub fn conceal(&self, error: &mut Error) {
-        let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
-        let catalog = self.cached_catalog();
-        // One that is not known yet is of the user's own transaction.
-        let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
-        let keys = table
-            .iter()
-            .flat_map(|table| &table.foreign_keys)
-            .filter(|key| error.constraint.as_ref() == Some(&key.name));
-        let mut shown = keys.filter_map(|key| catalog.table_by_id(key.parent)).chain(table);
-        let may_read = |rights: Arc<Rights>| shown.all(|table| rights.has(&table.acl, Privileges::SELECT, |_| false));
-        if !self.identity.last_rights().is_some_and(may_read) {
-            error.detail = None;
-        }
+        conceal(error, &self.cached_catalog(), self.identity.last_rights().as_deref());
     }
 
     /// CREATE, ALTER and DROP ROLE, GRANT and REVOKE of roles.

@@ -40,6 +40,7 @@ impl Session {
     pub async fn fail(&mut self, error: &Error) {
         if error.code == SqlState::OUT_OF_MEMORY {
             self.cache.clear();
+            self.remembered.routines.discard_plans();
         }
         if !self.fail_at_savepoint(error) {
             let in_block = self.block != Block::None;
@@ -108,8 +109,7 @@ impl Session {
             ));
         }
         self.open()?;
-        self.savepoints_made += 1;
-        let number = self.savepoints_made;
+        let number = self.remembered.routines.next_savepoint();
         if let Some(open) = &mut self.open {
             open.transaction.savepoint(number);
         }
@@ -146,6 +146,7 @@ impl Session {
         let number = self.savepoints[at].number;
         if let Some(open) = &mut self.open {
             open.transaction.rollback_to(number).await.map_err(|error| too_much(error, name))?;
+            self.remembered.routines.roll_back_to(number, &mut *open.transaction);
             // What is prepared next is described by the tables of now.
             open.catalog = Some(open.transaction.catalog().await?);
         }
@@ -161,7 +162,7 @@ impl Session {
 
     /// How many savepoints this session has made: for a portal that is bound now, to be compared with [`Session::portals_end`].
     pub fn savepoints_made(&self) -> u64 {
-        self.savepoints_made
+        self.remembered.routines.savepoints_made()
     }
 
     /// Once after ROLLBACK TO: portals bound when so many savepoints, or more, had been made are gone.

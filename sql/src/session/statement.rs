@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::losses::partial_notice;
-use super::others::set_default;
 use super::parameters::decoded;
 use super::prepared::Compiled;
 use super::repeat::repeatably;
-use super::roles::authorize;
 use super::savepoints::ends_transaction;
 use super::streams::{CopyIn, CopyOut, Execution, Live, RowStream};
 use super::transaction::{Block, Open};
@@ -20,17 +18,14 @@ use crate::catalog::Catalog;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
-use crate::exec::copy::{CopyInState, CopyOutState};
-use crate::exec::deferred::set_constraints;
-use crate::exec::locking::lock_tables;
-use crate::exec::{
-    Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, insert, memory, merge, run_parts,
-};
+use crate::exec::routines::{Nesting, TopLevel};
+use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
+use crate::exec::{Run, StatementContext};
 use crate::parse::Statement;
-use crate::plan::{Body, Plan};
-use crate::settings::{View, Wishes};
-use crate::storage::{Database, DetachedView, Durability, Isolation, ReadExtent, StatementOptions, Transaction};
-use crate::value::{Row, Value};
+use crate::plan::Plan;
+use crate::settings::{Mark, View};
+use crate::storage::{Database, DetachedView, Isolation, ReadExtent, StatementOptions, Transaction};
+use crate::value::Value;
 
 /// Result rows held back until their transaction is committed, in bytes. Larger results stream, and a lost race is an error at their end.
 pub const HELD_BACK_BYTES_MAX: usize = 4 << 20;
@@ -54,11 +49,11 @@ pub(super) enum End {
 pub(super) struct Surroundings {
     pub(super) statement_timestamp: i64,
     pub(super) settings: View,
+    /// The same, as the starting point of the statement's changes.
+    settings_mark: Mark,
     pub(super) identity: Arc<Identity>,
     pub(super) database: Arc<dyn Database>,
     pub(super) cancel: CancelHandle,
-    pub(super) work_memory: usize,
-    pub(super) engine: Arc<dyn crate::exec::relational::Engine>,
     pub(super) read_only: bool,
     /// The whole block reads the past.
     in_past: bool,
@@ -76,6 +71,12 @@ pub(super) struct Surroundings {
 }
 
 impl Surroundings {
+    /// The mode in which to run `plan`, holding back `hold` bytes of a query's rows.
+    pub(super) fn mode(&self, plan: &Plan, hold: usize) -> Mode {
+        let start = if self.is_cursor && plan.effects.locks { Start::Lazily(Some(1)) } else { Start::Holding(hold) };
+        Mode { alone: self.alone, repeated: self.repeated, start }
+    }
+
     pub(super) fn context(&self, catalog: &Arc<Catalog>, began: i64) -> StatementContext {
         let mut format = self.settings.format().clone();
         format.now = Some(began);
@@ -84,7 +85,8 @@ impl Surroundings {
             statement_timestamp: self.statement_timestamp,
             format,
             settings: self.settings.clone(),
-            wishes: Wishes::default(),
+            top_level: Arc::new(TopLevel::new(self.settings_mark.clone())),
+            nesting: Nesting { reads_past: self.in_past, ..Nesting::default() },
             identity: self.identity.clone(),
             catalog: catalog.clone(),
             read_only: self.read_only,
@@ -103,43 +105,22 @@ pub(super) struct Attempted {
     pub(super) view: Option<DetachedView>,
 }
 
-/// What an attempt came to.
-pub(super) enum Outcome {
-    /// Rows so far, and the stream if there are more.
-    Rows(Vec<Row>, Option<Box<SelectStream>>),
-    /// All rows of a row change, with its tag.
-    Written(Vec<Row>, CommandTag),
-    Done(CommandTag),
-    /// Complete but for an index, which is built after the commit.
-    Building(CommandTag, Build),
-    CopyIn(Box<CopyInState>),
-    CopyOut(Box<CopyOutState>),
-}
-
-impl Outcome {
-    /// Whether nothing of the statement is left to do.
-    fn is_complete(&self) -> bool {
-        matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
-    }
-}
-
 impl Session {
     pub(super) fn surroundings(&self) -> Surroundings {
         Surroundings {
             statement_timestamp: self.now(),
             settings: self.settings.view(),
+            settings_mark: self.settings.mark(),
             identity: self.identity.clone(),
             database: self.database.clone(),
             cancel: self.cancel.clone(),
-            work_memory: self.environment.work_memory,
-            engine: self.environment.engine.clone(),
             read_only: self.settings.read_only() || self.past.is_some(),
             in_past: self.past.is_some(),
             commits: false,
             alone: false,
             is_cursor: false,
             repeated: false,
-            savepoint: self.savepoints_made,
+            savepoint: self.savepoints_made(),
             remembered: self.remembered.clone(),
         }
     }
@@ -268,7 +249,8 @@ impl Session {
         }
         let commits = end == End::Commit && self.block == Block::None;
         let alone = commits && self.open.as_ref().is_none_or(|open| open.answered == 0 && !open.is_enlisted);
-        self.savepoints_made += 1;
+        self.remembered.routines.next_savepoint();
+        let checkpoint = self.remembered.routines.checkpoint();
         let mut surroundings = Surroundings { commits, alone, is_cursor: hold == 0, ..self.surroundings() };
         let mut deadline = self.deadline();
         let hold = if commits { hold } else { 0 };
@@ -284,7 +266,8 @@ impl Session {
                     return Ok(self.execution(run, outcome, view, deadline, commits));
                 }
                 Err((error, repeat)) => {
-                    let has_lost = error.is_retryable() || error.code == SqlState::DEADLOCK_DETECTED;
+                    let has_lost =
+                        error.is_retryable() || (error.code == SqlState::DEADLOCK_DETECTED && !error.is_raised);
                     // What it waits for is held by the session, not by the transaction.
                     let has_lost = has_lost && self.remembered.coordination.wanted().is_none();
                     let Some((age, began)) = repeat.filter(|_| has_lost && attempt < ATTEMPTS_MAX) else {
@@ -294,6 +277,7 @@ impl Session {
                     surroundings.repeated = true;
                     self.open = Some(self.begin(Some(age), began)?);
                     self.remembered.coordination.undo_statement();
+                    self.remembered.routines.rewind(&checkpoint);
                     if let Some(wait) = backoff(attempt) {
                         let sleep = pin!(self.environment.timer.sleep(wait));
                         interruptible(&self.cancel, deadline.as_mut(), None, sleep).await.map_err(interrupted)?;
@@ -339,7 +323,7 @@ impl Session {
         };
         open.answered += 1;
         self.open = Some(open);
-        self.fulfil(&done.run.context.wishes).map_err(|error| (error, None))?;
+        self.take_over(&done.run.context.top_level);
         if commits && done.outcome.is_complete() {
             self.commit().await.map_err(|error| (error, repeat))?;
         }
@@ -348,26 +332,42 @@ impl Session {
 
     fn execution(
         &mut self,
-        run: Box<Run>,
+        mut run: Box<Run>,
         outcome: Outcome,
         view: Option<DetachedView>,
         deadline: Option<Deadline>,
         commits: bool,
     ) -> Execution {
         let serial = self.open.as_ref().map_or(0, |open| open.serial);
-        let partial = run.context.settings.partial_results() && run.plan.effects.only_reads();
-        let live = Live { serial, deadline, commits, partial, view };
+        let partial = may_be_partial(&run.plan, &run.context.settings);
+        if let Some(open) = self.open.as_mut().filter(|_| matches!(outcome, Outcome::Rows(_, Some(_)))) {
+            // A routine that a later statement calls may write before the rest is fetched.
+            run.ensure_read_point(&mut *open.transaction);
+        }
+        let live = |run: &Run| {
+            let (top_level, point) = (run.context.top_level.clone(), run.context.nesting.point.clone());
+            Live { serial, deadline, commits, partial, view, top_level, point }
+        };
         match outcome {
             Outcome::Rows(rows, None) => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0)))
             }
-            Outcome::Rows(rows, Some(stream)) => Execution::Rows(RowStream::live(*run, rows, *stream, live)),
+            Outcome::Rows(rows, Some(stream)) => {
+                let live = live(&run);
+                Execution::Rows(RowStream::live(*run, rows, *stream, live))
+            }
             Outcome::Written(rows, tag) if run.plan.columns.is_some() => {
                 Execution::Rows(RowStream::held(run.plan.columns.clone(), rows, tag))
             }
             Outcome::Written(_, tag) | Outcome::Done(tag) | Outcome::Building(tag, _) => Execution::Done(tag),
-            Outcome::CopyIn(state) => Execution::CopyIn(CopyIn::new(run, state, live)),
-            Outcome::CopyOut(state) => Execution::CopyOut(CopyOut::new(run, state, live)),
+            Outcome::CopyIn(state) => {
+                let live = live(&run);
+                Execution::CopyIn(CopyIn::new(run, state, live))
+            }
+            Outcome::CopyOut(state) => {
+                let live = live(&run);
+                Execution::CopyOut(CopyOut::new(run, state, live))
+            }
         }
     }
 }
@@ -385,7 +385,8 @@ async fn work(
     if run.plan.effects.may_wait || surroundings.settings.isolation() == Isolation::ReadCommitted {
         return Box::pin(repeatably(run, compiled, parameters, surroundings, open, hold)).await;
     }
-    match perform(&mut run, surroundings, &mut *open.transaction, hold, &mut notices).await {
+    let mode = surroundings.mode(&run.plan, hold);
+    match perform(&mut run, mode, &mut *open.transaction, &mut notices).await {
         Ok(outcome) => {
             finish(&outcome, surroundings, &mut *open.transaction, &mut notices).await?;
             Ok(Attempted { run, outcome, notices, view: None })
@@ -418,22 +419,6 @@ pub(super) fn backoff(attempt: u32) -> Option<Duration> {
     attempt.checked_sub(3).map(|doubled| BACKOFF_FIRST.saturating_mul(1 << doubled.min(16)).min(BACKOFF_LAST))
 }
 
-/// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
-pub(super) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Error {
-    // Errors of the transaction itself, of the system and of limits say nothing about data. But a row that is newer than the plan's
-    // table looks damaged.
-    if matches!(error.code.class(), "53" | "57")
-        || error.code == SqlState::LOCK_NOT_AVAILABLE
-        || (ends_transaction(&error) && error.code != SqlState::DATA_CORRUPTED)
-    {
-        return error;
-    }
-    match transaction.validate().await {
-        Ok(()) => error,
-        Err(stale) => stale,
-    }
-}
-
 pub(super) async fn plan(
     compiled: &Compiled,
     parameters: &[Value],
@@ -444,6 +429,7 @@ pub(super) async fn plan(
     let (isolation, lock_timeout) = (settings.isolation(), settings.lock_timeout());
     let (alone, repeated, locks_tables) = (*alone, *repeated, matches!(*compiled.parsed.statement, Statement::Lock(_)));
     open.transaction.begin_statement(StatementOptions { isolation, lock_timeout, alone, repeated, locks_tables });
+    surroundings.remembered.routines.drop_unused_marks(&mut *open.transaction);
     open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if surroundings.read_only && !surroundings.commits {
         open.transaction.only_reads(ReadExtent::Block);
@@ -459,7 +445,7 @@ pub(super) async fn plan(
         if let Ok(plan) = &planned
             && !rights.is_superuser
             && let reads_past = (surroundings.in_past || !pasts.is_empty())
-            && let Err(refusal) = Box::pin(authorize(plan, &rights, &catalog, reads_past, surroundings)).await
+            && let Err(refusal) = Box::pin(authorize(plan, &rights, reads_past, &context)).await
         {
             planned = Err(refusal);
         }
@@ -467,177 +453,51 @@ pub(super) async fn plan(
         if let Err(error) = &values {
             planned = Err(error.clone());
         }
-        if let Ok(plan) = &planned
-            && open.transaction.meets_ddl()
-            && open.transaction.await_tables(&plan.tables, !plan.effects.only_reads()).await?
-        {
-            continue;
-        }
-        let holds = match &planned {
-            // Its data come once, so it cannot be repeated with another catalog.
-            Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => open.transaction.catalog_is_newest().await?,
-            Ok(plan) if !plan.shows_catalog => true,
-            // Errors, and answers about tables, must not come from an outdated catalog.
-            _ => open.transaction.catalog_is_current().await?,
-        };
-        if holds {
+        if catalog_holds(&planned, &mut *open.transaction).await? {
             let plan = planned?;
             compiled.check_result(&plan)?;
-            check(&plan, parameters, surroundings)?;
-            for table in &plan.tables {
-                open.transaction.uses_table(table);
-            }
-            for row in plan.names.rows() {
-                open.transaction.uses_catalog_row(row);
+            check(&plan, parameters, &context)?;
+            rely_on(&plan, &mut *open.transaction);
+            if plan.effects.calls_routines {
+                // A routine may create temporary objects.
+                open.wrap(&surroundings.remembered.temporary);
             }
             open.catalog = Some(catalog);
-            open.transaction.allow_partial(surroundings.settings.partial_results() && plan.effects.only_reads());
+            open.transaction.allow_partial(may_be_partial(&plan, settings));
             if surroundings.commits && plan.effects.only_reads() {
                 open.transaction.only_reads(ReadExtent::Statement);
             } else if plan.effects.is_plain_change() {
                 open.transaction.only_changes();
             }
+            // A routine must not meet, or catch, a duplicate key that its caller has left for the commit.
+            let commits = surroundings.commits && !repeated && !plan.effects.nests_statements();
             return Ok(Box::new(Run {
                 plan,
                 context,
                 parameters: values?,
                 slots: Vec::new(),
-                work_memory: surroundings.work_memory,
-                engine: surroundings.engine.clone(),
+                work_memory: surroundings.remembered.work_memory,
+                engine: surroundings.remembered.engine.clone(),
                 materialized: Default::default(),
                 profile: None,
-                commits: surroundings.commits && !repeated && (alone || isolation == Isolation::Serializable),
+                commits: commits && (alone || isolation == Isolation::Serializable),
             }));
         }
     }
 }
 
-fn check(plan: &Plan, parameters: &[Value], surroundings: &Surroundings) -> Result<(), Error> {
+fn may_be_partial(plan: &Plan, settings: &View) -> bool {
+    settings.partial_results() && plan.effects.only_reads() && !plan.effects.nests_statements()
+}
+
+fn check(plan: &Plan, parameters: &[Value], context: &StatementContext) -> Result<(), Error> {
     if plan.parameters.len() > parameters.len() {
         return Err(Error::new(
             SqlState::UNDEFINED_PARAMETER,
             format!("there is no parameter ${}", parameters.len() + 1),
         ));
     }
-    if !surroundings.read_only && surroundings.database.durability() != Durability::ReadOnly {
-        return Ok(());
-    }
-    let Some(command) = plan.effects.read_only_refusal else { return Ok(()) };
-    Err(if surroundings.read_only { Error::read_only(command) } else { Durability::refusal(command) })
-}
-
-/// Before a statement that may draw from sequences.
-async fn prepare_numbers(
-    plan: &Plan,
-    surroundings: &Surroundings,
-    transaction: &mut dyn Transaction,
-) -> Result<(), Error> {
-    let (numbers, database) = (&surroundings.remembered.numbers, &*surroundings.database);
-    let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
-    numbers.forget_epochs();
-    for sequence in &plan.sequences {
-        transaction.uses_sequence(sequence);
-        if only_inserts && surroundings.alone && !surroundings.repeated {
-            numbers.presume_epoch(database, sequence, transaction);
-        }
-        // That it has run out is for a row to say that needs a number.
-        if !surroundings.read_only
-            && let Err(error) = numbers.prepare(database, sequence).await
-            && error.code != SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
-        {
-            return Err(error);
-        }
-    }
-    Ok(())
-}
-
-pub(super) async fn perform(
-    run: &mut Run,
-    surroundings: &Surroundings,
-    transaction: &mut dyn Transaction,
-    hold: usize,
-    notices: &mut Vec<Notice>,
-) -> Result<Outcome, Error> {
-    if !run.plan.sequences.is_empty() || run.plan.shows_catalog {
-        Box::pin(prepare_numbers(&run.plan, surroundings, transaction)).await?;
-    }
-    if let Some(explanation) = run.plan.analyze {
-        let rows =
-            Box::pin(crate::exec::explain_analyze(explanation, run, &*surroundings.database, transaction)).await?;
-        return Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")));
-    }
-    if run.plan.shared_storage.is_some() {
-        let written = Box::pin(run_parts(run, &*surroundings.database, transaction)).await?;
-        if !matches!(run.plan.body, Body::CopyOut(..) | Body::Utility(_)) {
-            return Ok(Outcome::Written(written.rows, CommandTag::counted(run.plan.body.command(), written.count)));
-        }
-    } else if !run.plan.prerequisites.is_empty() {
-        Box::pin(run.prepare(&*surroundings.database, transaction)).await?;
-    }
-    let plan = run.plan.clone();
-    match &plan.body {
-        Body::Select(select) if surroundings.is_cursor && plan.effects.locks => {
-            Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &Frame::new(run), Some(1))?))))
-        }
-        Body::Select(select) => {
-            let (frame, mut reader) = (Frame::new(run), Reader::Direct(transaction));
-            let mut stream = SelectStream::start(select, &frame, None)?;
-            let mut rows = Vec::new();
-            let mut held = 0;
-            loop {
-                let Some(batch) = stream.pull(select, &frame, &mut reader, usize::MAX).await? else {
-                    return Ok(Outcome::Rows(rows, None));
-                };
-                held += memory(&batch);
-                if rows.is_empty() {
-                    rows = batch;
-                } else {
-                    rows.extend(batch);
-                }
-                if stream.is_done() {
-                    return Ok(Outcome::Rows(rows, None));
-                }
-                if held > hold {
-                    return Ok(Outcome::Rows(rows, Some(Box::new(stream))));
-                }
-            }
-        }
-        Body::Insert(plan) => {
-            let written = Box::pin(insert(plan, run, transaction, None)).await?;
-            Ok(Outcome::Written(written.rows, CommandTag::counted("INSERT", written.count)))
-        }
-        Body::Change(update) => {
-            let written = Box::pin(change(update, run, transaction, None)).await?;
-            Ok(Outcome::Written(written.rows, CommandTag::counted(plan.body.command(), written.count)))
-        }
-        Body::Merge(plan) => {
-            Ok(Outcome::Done(CommandTag::counted("MERGE", Box::pin(merge(plan, run, transaction, None)).await?.count)))
-        }
-        Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
-        Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),
-        Body::Explain(lines) => Ok(Outcome::Written(run.plan.explain_result(lines)?, CommandTag::plain("EXPLAIN"))),
-        Body::Utility(statement) => match &**statement {
-            Statement::Ddl(statement) => {
-                Ok(match Box::pin(ddl_scope::run(statement, surroundings.alone, run, transaction, notices)).await? {
-                    (tag, Some(build)) => Outcome::Building(tag, build),
-                    (tag, None) => Outcome::Done(tag),
-                })
-            }
-            Statement::SetConstraints { names, deferred } => {
-                Box::pin(set_constraints(names, *deferred, &run.context, transaction)).await?;
-                Ok(Outcome::Done(CommandTag::plain("SET CONSTRAINTS")))
-            }
-            Statement::Lock(statement) => {
-                Box::pin(lock_tables(statement, run, transaction)).await?;
-                Ok(Outcome::Done(CommandTag::plain("LOCK TABLE")))
-            }
-            Statement::SetDefault(statement) => {
-                Box::pin(set_default(statement, &run.context, transaction)).await?;
-                Ok(Outcome::Done(CommandTag::plain(statement.tag)))
-            }
-            _ => Err(Error::internal("a statement of the session was planned")),
-        },
-    }
+    check_writable(plan, context)
 }
 
 /// The error of an interrupted statement.

@@ -9,12 +9,14 @@ use super::Session;
 use super::api::CopyFormat;
 use super::losses::partial_notice;
 use super::prepared::Compiled;
-use super::statement::{End, interrupted, valid};
+use super::statement::{End, interrupted};
 use super::transaction::{Block, Open};
 use crate::answer::{Column, CommandTag};
 use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
+use crate::exec::routines::{ReadPoint, TopLevel};
+use crate::exec::statement::valid;
 use crate::exec::{Frame, Reader, Run, SelectStream, memory};
 use crate::plan::Body;
 use crate::storage::DetachedView;
@@ -46,6 +48,8 @@ pub(super) struct Live {
     pub(super) partial: bool,
     /// The moment that it sees, if that is its own.
     pub(super) view: Option<DetachedView>,
+    pub(super) top_level: Arc<TopLevel>,
+    pub(super) point: Option<Arc<ReadPoint>>,
 }
 
 /// Rows of a statement.
@@ -134,7 +138,6 @@ impl RowStream {
             });
             // Boxed, since most results are complete before this is asked.
             let batch = Box::pin(batch).await?;
-            session.fulfil(&run.context.wishes)?;
             match batch {
                 Some(batch) => {
                     self.ready = batch.into_iter();
@@ -358,7 +361,6 @@ impl CopyOut {
             }
         };
         let data = session.continued(&mut self.live, work).await?;
-        session.fulfil(&self.run.context.wishes)?;
         if data.is_none() {
             self.done = true;
             session.finish_live(&self.live).await?;
@@ -436,6 +438,8 @@ impl Session {
             ));
         };
         open.transaction.allow_partial(live.partial);
+        open.transaction.read_as_of(live.point.as_ref().and_then(|point| point.mark()));
+        live.top_level.settings.rebase(self.settings.mark());
         if let Some(view) = &mut live.view {
             open.transaction.swap_view(&mut **view);
         }
@@ -459,8 +463,9 @@ impl Session {
                 other.unwrap_or_else(|interrupt| Err(interrupted(interrupt)))
             }
         };
-        if let Err(error) = &result {
-            self.fail(error).await;
+        match &result {
+            Ok(_) => self.take_over(&live.top_level),
+            Err(error) => self.fail(error).await,
         }
         result
     }

@@ -7,23 +7,32 @@ use super::transaction::Open;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::exec::ddl_scope::creates_temporary;
+use crate::exec::routines::NoTables;
 use crate::parse::Ddl;
 use crate::storage::Transaction;
-use crate::temporary::wrap;
+use crate::temporary::{TemporaryStore, wrap};
+
+impl Open {
+    /// Lets the transaction hold temporary objects.
+    pub(super) fn wrap(&mut self, store: &Arc<TemporaryStore>) {
+        if !std::mem::replace(&mut self.is_wrapped, true) {
+            let inner = std::mem::replace(&mut self.transaction, Box::new(NoTables));
+            self.transaction = wrap(inner, store.clone());
+        }
+    }
+}
 
 impl Session {
     /// Before DDL: wraps the session's transactions from now on, if the statement creates a temporary object.
     pub(super) fn prepare_temporary(&mut self, ddl: &Ddl) -> Result<(), Error> {
-        if self.has_temporary {
+        if self.remembered.has_temporary() {
             return Ok(());
         }
         // A schema that precedes `pg_temp` on the path may turn out to be gone, so an empty catalog decides.
         let empty = Arc::new(Catalog::new(0, []).without(crate::catalog::Schema::INITIAL));
         if creates_temporary(&ddl.change, &self.surroundings().context(&empty, self.now()))? {
-            self.has_temporary = true;
-            let store = &self.remembered.temporary;
-            self.open =
-                self.open.take().map(|open| Open { transaction: wrap(open.transaction, store.clone()), ..open });
+            self.remembered.set_has_temporary();
+            self.open.iter_mut().for_each(|open| open.wrap(&self.remembered.temporary));
         }
         Ok(())
     }
@@ -37,7 +46,7 @@ impl Session {
 
     /// A stored catalog with the session's temporary objects.
     pub(super) fn with_temporary(&self, stored: Arc<Catalog>) -> Arc<Catalog> {
-        if self.has_temporary { self.remembered.temporary.merge(stored) } else { stored }
+        if self.remembered.has_temporary() { self.remembered.temporary.merge(stored) } else { stored }
     }
 
     /// The gateway's catalog with the session's temporary objects.
@@ -47,7 +56,7 @@ impl Session {
 
     /// DISCARD TEMP, which a rollback undoes.
     pub(super) fn discard_temporary(&mut self) -> Result<(), Error> {
-        if self.has_temporary {
+        if self.remembered.has_temporary() {
             self.enlist()?;
             self.remembered.temporary.discard();
             self.open.iter_mut().for_each(|open| open.catalog = None);

@@ -5,14 +5,15 @@ use std::sync::atomic::Ordering;
 
 use super::Session;
 use super::api::TransactionStatus;
-use super::statement::valid;
 use crate::answer::{CommandTag, Notice};
 use crate::cancel::Deadline;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::exec::deferred::clear_doubts;
+use crate::exec::routines::TopLevel;
+use crate::exec::statement::valid;
 use crate::parse::{Statement, TransactionModes};
-use crate::settings::{Settings, Wishes};
+use crate::settings::Settings;
 use crate::storage::{Transaction, TransactionOptions};
 use crate::value::timestamp_from_system;
 
@@ -40,6 +41,8 @@ pub(super) struct Open {
     pub(super) has_queried: bool,
     /// Something of it is kept in the session for its commit.
     pub(super) is_enlisted: bool,
+    /// It can hold temporary objects.
+    pub(super) is_wrapped: bool,
     /// The catalog that the last statement saw, which statements prepared before have to fit.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `transaction_timeout`.
@@ -91,7 +94,8 @@ impl Session {
             Some(past) => past.begin(),
             None => self.database.begin(&options)?,
         };
-        if self.has_temporary {
+        let is_wrapped = self.remembered.has_temporary();
+        if is_wrapped {
             transaction = self.wrap_transaction(transaction);
         }
         for savepoint in &self.savepoints {
@@ -104,6 +108,7 @@ impl Session {
             answered: 0,
             has_queried: false,
             is_enlisted: false,
+            is_wrapped,
             catalog: None,
             deadline: self
                 .settings
@@ -154,9 +159,13 @@ impl Session {
         let surroundings = self.surroundings();
         let Some(open) = &mut self.open else { return Ok(()) };
         open.transaction.allow_partial(false);
+        open.transaction.read_as_of(None);
         let context = surroundings.context(&open.transaction.catalog().await?, open.began);
         match clear_doubts(true, &context, &mut *open.transaction).await {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                self.take_over(&context.top_level);
+                Ok(())
+            }
             Err(error) => Err(valid(error, &mut *open.transaction).await),
         }
     }
@@ -279,12 +288,14 @@ impl Session {
         self.refuse_late_modes(old, TransactionModes { deferrable, ..new })
     }
 
-    /// Changes settings as a statement's functions asked for.
-    pub(super) fn fulfil(&mut self, wishes: &Wishes) -> Result<(), Error> {
-        if wishes.is_empty() {
-            return Ok(());
+    /// Takes over the changes that a statement's functions have made to the settings and the catalog.
+    pub(super) fn take_over(&mut self, statement: &TopLevel) {
+        if let Some(settings) = statement.settings.take_unsaved() {
+            self.settings.restore(&settings);
         }
-        self.change_settings(|settings| settings.fulfil(wishes))
+        if let (Some(catalog), Some(open)) = (statement.changed_catalog(), &mut self.open) {
+            open.catalog = Some(catalog);
+        }
     }
 
     async fn end_block(&mut self, commit: bool, chain: bool) -> Result<CommandTag, Error> {

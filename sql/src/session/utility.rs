@@ -75,8 +75,6 @@ impl Session {
                 }
                 Box::pin(self.redirect_catalog_change(statement, positions)).await
             }
-            Statement::Do(_) => Some(Err(Error::unsupported("DO", ""))),
-            Statement::Call(_) => Some(Err(Error::unsupported("CALL", "The only procedure is epoch_create()."))),
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
             Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),
@@ -126,10 +124,12 @@ impl Session {
                 self.statements.clear();
                 self.cursors.clear();
                 self.cache.clear();
+                self.remembered.routines.discard_plans();
                 CommandTag::plain("DISCARD ALL")
             }
             "PLANS" => {
                 self.cache.clear();
+                self.remembered.routines.discard_plans();
                 CommandTag::plain("DISCARD PLANS")
             }
             "SEQUENCES" => {
@@ -138,6 +138,7 @@ impl Session {
             }
             "CURSORS" => {
                 self.cursors.clear();
+                self.remembered.routines.close_cursors();
                 CommandTag::plain("CLOSE CURSOR ALL")
             }
             _ => self.discard_temporary().map(|()| CommandTag::plain("DISCARD TEMP"))?,

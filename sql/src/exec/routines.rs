@@ -1,0 +1,154 @@
+//! Runs user-defined routines, DO and CALL.
+//!
+//! A routine runs in its caller's transaction, inside an [`Invocation`]. The languages interpret its body, and hand
+//! each SQL statement back to the invocation. Commit and retry stay with the top-level statement.
+
+mod cursors;
+mod invocation;
+mod nested;
+mod no_tables;
+mod plpgsql;
+mod read_points;
+mod session_statements;
+mod sql_body;
+mod state;
+
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+pub(crate) use cursors::CursorMove;
+pub(crate) use invocation::Invocation;
+pub(crate) use no_tables::NoTables;
+pub(crate) use read_points::ReadPoint;
+pub(crate) use state::{Nesting, RoutineState, TopLevel};
+#[allow(unused_imports)]
+pub(crate) use {
+    invocation::Subtransaction,
+    nested::{Executed, NestedRows, NestedStatement},
+};
+
+use super::{Run, StatementContext, evaluate};
+use crate::cancel::check_interrupt;
+use crate::context::{EvalContext as _, RoutineCall};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::Language;
+use crate::parse::privileges::Privileges;
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// The stack that one level of nesting may use. It may parse and plan a statement.
+const STACK_RESERVE: usize = 1536 << 10;
+const STACK_SEGMENT: usize = 8 << 20;
+
+/// Runs a routine. Returns its value, or the rows of a set.
+pub(crate) fn call<'a>(
+    call: &'a RoutineCall,
+    arguments: Row,
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<Vec<Value>, Error>> {
+    on_growing_stack(invoke(call, arguments, &run.context, transaction).boxed()).boxed()
+}
+
+/// As [`call`], where nothing can be awaited. A statement that uses a table fails with 0A000.
+pub(crate) fn call_without_tables(
+    call: &RoutineCall,
+    arguments: Row,
+    context: &StatementContext,
+) -> Result<Vec<Value>, Error> {
+    let (mut context, mut transaction) = (context.clone(), NoTables);
+    context.nesting.has_no_tables = true;
+    let mut work = pin!(on_growing_stack(invoke(call, arguments, &context, &mut transaction).boxed()));
+    // Without storage, the work is pending only to yield, or while the query engine computes.
+    loop {
+        if let Poll::Ready(result) = work.as_mut().poll(&mut Context::from_waker(futures::task::noop_waker_ref())) {
+            return result;
+        }
+        check_interrupt()?;
+        std::thread::yield_now();
+    }
+}
+
+async fn invoke(
+    call: &RoutineCall,
+    arguments: Row,
+    caller: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Value>, Error> {
+    let routine = &call.routine;
+    caller.rights()?.require(&routine.acl, Privileges::EXECUTE, routine.object_kind(), &routine.name)?;
+    if routine.is_strict && arguments.iter().any(Value::is_null) {
+        return Ok(if routine.returns_set { Vec::new() } else { vec![Value::Null] });
+    }
+    if routine.returns_trigger() {
+        let message = "trigger functions can only be called as triggers";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    let mut invocation = Invocation::of_routine(routine, caller, transaction)?;
+    match routine.language {
+        Language::Sql => Box::pin(sql_body::run(call, arguments, &mut invocation)).await,
+        Language::Plpgsql => Box::pin(plpgsql::run(call, arguments, &mut invocation)).await,
+    }
+}
+
+/// CALL. Returns the row of the output parameters, if there are any.
+pub(super) fn call_statement<'a>(
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<Vec<Row>, Error>> {
+    async move {
+        let (procedure, arguments) = run.plan.call.as_ref().ok_or_else(|| Error::internal("CALL has no procedure"))?;
+        let arguments = evaluate::values(arguments, &[], run, transaction).await?;
+        let result = call(procedure, arguments, run, transaction).await?.pop();
+        Ok(match (&run.plan.columns, result) {
+            (None, _) => Vec::new(),
+            (Some(_), Some(Value::Record(record))) => vec![record.values().to_vec()],
+            (Some(_), _) => {
+                return Err(Error::new(SqlState::new("P0001"), "procedure returned null record"));
+            }
+        })
+    }
+    .boxed()
+}
+
+/// DO.
+pub(super) fn do_statement<'a>(
+    body: &'a str,
+    caller: &'a StatementContext,
+    transaction: &'a mut dyn Transaction,
+) -> BoxFuture<'a, Result<(), Error>> {
+    let work = async move { plpgsql::run_block(body, &mut Invocation::of_block(caller, transaction)?).await };
+    on_growing_stack(work.boxed()).boxed()
+}
+
+/// Polls and drops a future with enough stack. Nested futures recurse in both.
+pub(crate) fn on_growing_stack<'a, T: 'a>(future: BoxFuture<'a, T>) -> impl Future<Output = T> + Send + 'a {
+    OnGrowingStack(Some(future))
+}
+
+struct OnGrowingStack<'a, T>(Option<BoxFuture<'a, T>>);
+
+impl<T> Future for OnGrowingStack<'_, T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        stacker::maybe_grow(STACK_RESERVE, STACK_SEGMENT, || {
+            let polled = self.0.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(context));
+            if polled.is_ready() {
+                self.0 = None;
+            }
+            polled
+        })
+    }
+}
+
+impl<T> Drop for OnGrowingStack<'_, T> {
+    fn drop(&mut self) {
+        if let Some(future) = self.0.take() {
+            stacker::maybe_grow(STACK_RESERVE, STACK_SEGMENT, || drop(future));
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! The named cursors that routines open. The session can fetch from them too, until their transaction ends.
+//!
+//! Their rows are read when they are opened, so they keep no snapshot, can scroll, and are cheap to rewind for a retry.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use super::nested::NestedStatement;
+use super::{Invocation, RoutineState};
+use crate::answer::Column;
+use crate::error::{Error, SqlState};
+use crate::plan::variables::RoutineScope;
+use crate::value::Row;
+
+/// The number of cursors that the routines of one transaction may have open.
+const CURSORS_MAX: usize = 10_000;
+
+/// The direction of FETCH or MOVE. ALL is a count of `u64::MAX`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CursorMove {
+    Forward(u64),
+    Backward(u64),
+    Absolute(i64),
+    Relative(i64),
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Cursors {
+    open: HashMap<String, Cursor>,
+    /// The names of the session's own cursors, which share the namespace.
+    declared: Vec<Weak<str>>,
+    names_generated: u64,
+}
+
+#[derive(Clone)]
+struct Cursor {
+    columns: Arc<[Column]>,
+    rows: Arc<Vec<Row>>,
+    /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
+    position: usize,
+    may_scroll: bool,
+    /// The number of savepoints made before it was opened.
+    savepoints: u64,
+}
+
+impl Cursor {
+    /// Returns the indexes of the rows that it passes. A jump passes only the row that it lands on.
+    fn advance(&mut self, movement: CursorMove) -> Result<Range<usize>, Error> {
+        let (from, after_last) = (self.position as i128, self.rows.len() as i128 + 1);
+        let target = match movement {
+            CursorMove::Forward(count) => from + i128::from(count),
+            CursorMove::Backward(count) => from - i128::from(count),
+            CursorMove::Absolute(row) if row < 0 => after_last + i128::from(row),
+            CursorMove::Absolute(row) => i128::from(row),
+            CursorMove::Relative(offset) => from + i128::from(offset),
+        };
+        if !self.may_scroll && target <= from && (from > 0 || target < 0) {
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+                .with_hint("Declare it with SCROLL option to enable backward scan."));
+        }
+        let (first, last) = match movement {
+            CursorMove::Forward(1..) => (from + 1, target),
+            CursorMove::Backward(1..) => (target, from - 1),
+            _ => (target, target),
+        };
+        self.position = target.clamp(0, after_last) as usize;
+        let start = (first - 1).clamp(0, after_last - 1);
+        Ok(start as usize..last.clamp(start, after_last - 1) as usize)
+    }
+}
+
+impl Cursors {
+    /// Closes those that were opened after a savepoint.
+    pub(super) fn close_since(&mut self, savepoint: u64) {
+        self.open.retain(|_, cursor| cursor.savepoints < savepoint);
+    }
+
+    pub(super) fn has_declared(&self) -> bool {
+        self.declared.iter().any(|name| name.strong_count() > 0)
+    }
+
+    fn is_declared(&self, name: &str) -> bool {
+        self.declared.iter().filter_map(Weak::upgrade).any(|declared| *declared == *name)
+    }
+
+    fn refuse_duplicate(&self, name: &str) -> Result<(), Error> {
+        if self.open.contains_key(name) || self.is_declared(name) {
+            return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")));
+        }
+        Ok(())
+    }
+
+    fn find(&mut self, name: &str) -> Result<&mut Cursor, Error> {
+        if self.is_declared(name) {
+            let feature = format!("using cursor \"{name}\", which DECLARE created, inside a routine");
+            return Err(Error::unsupported(feature, "Open the cursor in a function."));
+        }
+        let missing = || Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"));
+        self.open.get_mut(name).ok_or_else(missing)
+    }
+}
+
+impl RoutineState {
+    /// Reserves the name of a cursor of the session, as long as the result is kept.
+    pub(crate) fn reserve_cursor_name(&self, name: &str) -> Arc<str> {
+        let (name, declared) = (Arc::from(name), &mut self.state().cursors.declared);
+        declared.retain(|name| name.strong_count() > 0);
+        declared.push(Arc::downgrade(&name));
+        name
+    }
+
+    /// The columns of a cursor that a routine has opened.
+    pub(crate) fn cursor_columns(&self, name: &str) -> Option<Arc<[Column]>> {
+        self.state_if_used()?.cursors.open.get(name).map(|cursor| cursor.columns.clone())
+    }
+
+    /// The session's FETCH FORWARD. Errors: 34000.
+    pub(crate) fn fetch(&self, name: &str, count: u64) -> Result<Vec<Row>, Error> {
+        let cursors = &mut self.state().cursors;
+        let cursor = cursors.find(name)?;
+        let passed = cursor.advance(CursorMove::Forward(count))?;
+        Ok(cursor.rows[passed].to_vec())
+    }
+
+    /// Errors: 34000.
+    pub(crate) fn close_cursor(&self, name: &str) -> Result<(), Error> {
+        let cursors = &mut self.state().cursors;
+        cursors.find(name)?;
+        cursors.open.remove(name);
+        Ok(())
+    }
+
+    /// CLOSE ALL.
+    pub(crate) fn close_cursors(&self) {
+        self.state().cursors.close_since(0);
+    }
+}
+
+impl Invocation<'_> {
+    /// OPEN. Returns the name, which is generated if none is given. `scroll` is `Some(false)` for NO SCROLL.
+    pub(crate) async fn open_cursor(
+        &mut self,
+        name: Option<&str>,
+        scroll: Option<bool>,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+    ) -> Result<String, Error> {
+        name.into_iter().try_for_each(|name| self.routines().state().cursors.refuse_duplicate(name))?;
+        let columns = self.columns_to_open(statement, scope).await?;
+        let rows = Arc::new(self.execute(statement, scope, None).await?.rows);
+        let (savepoints, cursors) = (self.routines().savepoints_made(), &mut self.routines().state().cursors);
+        if cursors.open.len() >= CURSORS_MAX {
+            let message = format!("routines may have at most {CURSORS_MAX} open cursors");
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint("Close unused cursors."));
+        }
+        let name = name.map_or_else(
+            || {
+                cursors.names_generated += 1;
+                format!("<unnamed portal {}>", cursors.names_generated)
+            },
+            str::to_owned,
+        );
+        cursors.refuse_duplicate(&name)?;
+        let cursor = Cursor { columns, rows, position: 0, may_scroll: scroll != Some(false), savepoints };
+        cursors.open.insert(name.clone(), cursor);
+        Ok(name)
+    }
+
+    /// FETCH and MOVE. Returns the columns, the last row that was reached, and the number of rows.
+    #[allow(clippy::type_complexity, reason = "the callers take the three parts apart at once")]
+    pub(crate) fn move_cursor(
+        &mut self,
+        name: &str,
+        movement: CursorMove,
+    ) -> Result<(Arc<[Column]>, Option<Row>, u64), Error> {
+        let cursors = &mut self.routines().state().cursors;
+        let cursor = cursors.find(name)?;
+        let passed = cursor.advance(movement)?;
+        let rows = &cursor.rows[passed];
+        let reached = if matches!(movement, CursorMove::Backward(_)) { rows.first() } else { rows.last() };
+        Ok((cursor.columns.clone(), reached.cloned(), rows.len() as u64))
+    }
+
+    /// CLOSE.
+    pub(crate) fn close_cursor(&mut self, name: &str) -> Result<(), Error> {
+        self.routines().close_cursor(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CursorMove::{Absolute, Backward, Forward, Relative};
+    use super::*;
+
+    fn cursor(may_scroll: bool) -> Cursor {
+        Cursor { columns: Arc::from([]), rows: Arc::new(vec![Row::new(); 3]), position: 0, may_scroll, savepoints: 0 }
+    }
+
+    #[test]
+    fn moves_stop_one_beyond_either_end() {
+        let mut cursor = cursor(true);
+        let steps = [
+            (Relative(0), vec![]),
+            (Forward(2), vec![0, 1]),
+            (Forward(0), vec![1]),
+            (Forward(u64::MAX), vec![2]),
+            (Forward(1), vec![]),
+            (Backward(1), vec![2]),
+            (Backward(u64::MAX), vec![0, 1]),
+            (Absolute(-1), vec![2]),
+            (Relative(-2), vec![0]),
+            (Absolute(9), vec![]),
+            (Relative(-1), vec![2]),
+            (Absolute(-9), vec![]),
+            (Forward(1), vec![0]),
+        ];
+        for (movement, rows) in steps {
+            assert_eq!(Vec::from_iter(cursor.advance(movement).unwrap()), rows, "{movement:?}");
+        }
+    }
+
+    #[test]
+    fn no_scroll_refuses_to_go_back() {
+        let mut cursor = cursor(false);
+        assert_eq!(cursor.advance(Absolute(2)).unwrap(), 1..2);
+        assert_eq!(cursor.advance(Backward(1)).unwrap_err().code, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
+    }
+}

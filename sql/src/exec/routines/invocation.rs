@@ -1,0 +1,243 @@
+//! One execution of a routine, a trigger function or a DO block: its user, settings, snapshot and subtransactions.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use super::RoutineState;
+use crate::answer::NoticeMessage;
+use crate::cancel::check_interrupt;
+use crate::catalog::{Catalog, Routine};
+use crate::context::EvalContext as _;
+use crate::coordination;
+use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
+use crate::exec::deferred::DeferredMark;
+use crate::exec::statement::conceal;
+use crate::parse::SetScope;
+use crate::parse::ddl::RoutineVolatility;
+use crate::settings::{self, AppliedClauses};
+use crate::storage::{Transaction, WriteMark};
+use crate::types::Type;
+
+/// The number of routines that may be in progress at once.
+const DEPTH_MAX: u32 = 1024;
+
+/// A routine in progress. Dropping it restores the caller's mark and settings, also after an error or a cancellation.
+pub(crate) struct Invocation<'a> {
+    pub(super) transaction: &'a mut dyn Transaction,
+    /// Its read point is that of the calling statement.
+    pub(super) context: StatementContext,
+    /// The mark that was in effect at the call.
+    outer_mark: Option<WriteMark>,
+    /// Whether the caller was read-only.
+    was_read_only: bool,
+    clauses: Option<(Arc<Routine>, AppliedClauses)>,
+}
+
+/// The state to which an exception handler returns. It may be dropped while an error propagates.
+pub(crate) struct Subtransaction {
+    number: u64,
+    settings: settings::Mark,
+    deferred: DeferredMark,
+    coordination: coordination::Mark,
+    catalog: Arc<Catalog>,
+    is_inside_another: bool,
+}
+
+impl<'a> Invocation<'a> {
+    pub(super) fn of_block(caller: &StatementContext, transaction: &'a mut dyn Transaction) -> Result<Self, Error> {
+        if caller.nesting.depth >= DEPTH_MAX {
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
+                .with_hint(format!("Functions, procedures and triggers can be nested {DEPTH_MAX} levels deep.")));
+        }
+        let (mut context, outer_mark) = (caller.clone(), transaction.read_mark());
+        context.nesting.depth += 1;
+        context.nesting.shares_snapshot = false;
+        let mut invocation =
+            Invocation { transaction, context, outer_mark, was_read_only: caller.read_only, clauses: None };
+        invocation.check_limits()?;
+        invocation.refresh();
+        Ok(invocation)
+    }
+
+    pub(super) fn of_routine(
+        routine: &Arc<Routine>,
+        caller: &StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> Result<Self, Error> {
+        let mut invocation = Invocation::of_block(caller, transaction)?;
+        let context = &mut invocation.context;
+        context.nesting.shares_snapshot = routine.volatility != RoutineVolatility::Volatile;
+        if routine.is_security_definer {
+            let rights = context.rights()?;
+            let owner = routine.acl.owner.as_deref().unwrap_or(rights.first_superuser());
+            context.nesting.definer = Some(Arc::new(rights.of(owner)?));
+        }
+        if !routine.settings.is_empty() {
+            let outer = context.top_level.settings.mark();
+            context.change_settings(|settings| {
+                routine
+                    .settings
+                    .iter()
+                    .try_for_each(|(name, text)| settings.set_text(SetScope::Local, name, Some(text)))
+            })?;
+            let inner = context.top_level.settings.mark();
+            invocation.clauses = Some((routine.clone(), AppliedClauses { outer, inner }));
+            invocation.refresh();
+        }
+        Ok(invocation)
+    }
+
+    /// For a trigger function, which needs no EXECUTE privilege when it fires.
+    pub(crate) fn of_trigger(
+        routine: &Arc<Routine>,
+        caller: &StatementContext,
+        transaction: &'a mut dyn Transaction,
+    ) -> Result<Self, Error> {
+        let mut invocation = Invocation::of_routine(routine, caller, transaction)?;
+        invocation.context.nesting.trigger_depth += 1;
+        Ok(invocation)
+    }
+
+    /// The present catalog, settings and user.
+    pub(crate) fn context(&self) -> &StatementContext {
+        &self.context
+    }
+
+    /// The number of bytes that a collected result may take.
+    pub(crate) fn work_memory(&self) -> usize {
+        self.context.remembered.work_memory
+    }
+
+    pub(super) fn routines(&self) -> &RoutineState {
+        &self.context.remembered.routines
+    }
+
+    /// Fails after a cancel request or a timeout, and if the session holds too much memory. Loops must call it.
+    #[allow(clippy::unused_self, reason = "the limits belong to the thread that polls the invocation")]
+    pub(crate) fn check_limits(&self) -> Result<(), Error> {
+        check_interrupt()?;
+        Ok(quorate_budget::check()?)
+    }
+
+    /// The compiled form of a routine, which the session keeps until the catalog changes. `variant` and `types` tell
+    /// apart several forms of one routine.
+    pub(crate) fn compiled<T: Any + Send + Sync>(
+        &self,
+        routine: &Arc<Routine>,
+        variant: u32,
+        types: &[Type],
+        compile: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<Arc<T>, Error> {
+        self.routines().compiled(self.context.catalog.stamp(), (routine, variant, types), compile)
+    }
+
+    /// Queues a notice for the client, if `client_min_messages` lets it through.
+    pub(crate) fn notice(&self, notice: NoticeMessage) -> Result<(), Error> {
+        if self.context.settings.shows_notice(notice.severity) {
+            self.routines().state().notices.push(notice);
+        }
+        self.check_limits()
+    }
+
+    /// The mark with which the calling statement reads.
+    pub(super) fn caller_mark(&self) -> Option<WriteMark> {
+        self.context.nesting.point.as_ref().and_then(|point| point.mark()).or(self.outer_mark)
+    }
+
+    /// Takes over the changes that any statement has made to the settings and the catalog.
+    pub(super) fn refresh(&mut self) {
+        let context = &mut self.context;
+        if let Some(catalog) = context.top_level.changed_catalog() {
+            context.catalog = catalog;
+        }
+        if let Some(view) = context.top_level.settings.changed_view().filter(|view| !view.is_same(&context.settings)) {
+            self.transaction.set_lock_timeout(view.lock_timeout());
+            context.format = view.format().clone();
+            context.format.now = Some(context.transaction_timestamp);
+            context.read_only = self.was_read_only || view.read_only();
+            context.settings = view;
+        }
+    }
+
+    /// Starts a block that has exception handlers.
+    pub(crate) fn begin_subtransaction(&mut self) -> Subtransaction {
+        let (number, context) = (self.routines().next_savepoint(), &mut self.context);
+        self.transaction.savepoint(number);
+        let deferred = context.deferred().mark();
+        Subtransaction {
+            number,
+            settings: context.top_level.settings.mark(),
+            deferred,
+            coordination: context.remembered.coordination.mark(),
+            catalog: context.catalog.clone(),
+            is_inside_another: std::mem::replace(&mut context.nesting.in_subtransaction, true),
+        }
+    }
+
+    /// Keeps the work of a block that has ended without an error.
+    pub(crate) fn release(&mut self, subtransaction: Subtransaction) {
+        self.transaction.release(subtransaction.number);
+        self.context.nesting.in_subtransaction = subtransaction.is_inside_another;
+    }
+
+    /// Whether a handler may catch an error. The others concern the top-level statement, which fails or is retried.
+    pub(crate) fn may_catch(&self, error: &Error) -> bool {
+        let lacks_tables = self.context.nesting.has_no_tables && error.code == SqlState::FEATURE_NOT_SUPPORTED;
+        let is_fatal = error.ends_transaction() || matches!(error.code.class(), "53" | "57") || lacks_tables;
+        (error.is_raised || !is_fatal) && self.context.remembered.coordination.wanted().is_none()
+    }
+
+    /// Undoes the work of a block before its handler runs. The statement that failed has validated its reads.
+    pub(crate) async fn roll_back(&mut self, subtransaction: Subtransaction, caught: &mut Error) -> Result<(), Error> {
+        conceal(caught, &self.context.catalog, self.context.rights().ok().as_deref());
+        let (context, number) = (&self.context, subtransaction.number);
+        if let Err(error) = self.transaction.rollback_to(number).await {
+            return Err(error.with_context(format!(
+                "while handling error {}: {}",
+                caught.code.as_str(),
+                caught.message
+            )));
+        }
+        context.remembered.routines.roll_back_to(number, self.transaction);
+        context.top_level.settings.restore(subtransaction.settings.clone());
+        context.deferred().restore(&subtransaction.deferred);
+        context.remembered.coordination.restore(subtransaction.coordination);
+        // Failed DDL may have moved the transaction to a newer catalog, or left its scope behind.
+        if !context.nesting.has_no_tables && !context.nesting.within_ddl {
+            context.remembered.temporary.set_scope(Default::default());
+            let catalog = self.transaction.catalog().await?;
+            self.context.catalog = subtransaction.catalog.clone();
+            if catalog.stamp() != subtransaction.catalog.stamp() || self.context.top_level.changed_catalog().is_some() {
+                self.adopt_catalog(catalog)?;
+            }
+        }
+        self.release(subtransaction);
+        self.refresh();
+        Ok(())
+    }
+
+    /// Continues with a catalog that other transactions may have changed.
+    pub(super) fn adopt_catalog(&mut self, catalog: Arc<Catalog>) -> Result<(), Error> {
+        if catalog.stamp() != self.context.catalog.stamp()
+            && let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog)
+        {
+            return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction")));
+        }
+        self.context.top_level.set_catalog(catalog.clone());
+        self.context.catalog = catalog;
+        Ok(())
+    }
+}
+
+impl Drop for Invocation<'_> {
+    fn drop(&mut self) {
+        if let Some((routine, applied)) = self.clauses.take() {
+            let names = routine.settings.iter().map(|(name, _)| name.as_str());
+            self.context.top_level.settings.revert_clauses(applied, names);
+            self.refresh();
+        }
+        let mark = self.caller_mark();
+        self.transaction.read_as_of(mark);
+    }
+}

@@ -1,0 +1,416 @@
+//! Plans and runs the SQL statements inside routines.
+//!
+//! A statement of a VOLATILE routine sees all earlier writes of the transaction, and has a read view of its own at
+//! READ COMMITTED. A statement of any other routine only reads, and sees what the calling statement sees.
+
+use std::sync::{Arc, Mutex};
+
+use quorate_budget::Kept;
+
+use super::Invocation;
+use super::no_tables::table_access;
+use crate::answer::{Column, CommandTag};
+use crate::board::locked;
+use crate::context::EvalContext as _;
+use crate::error::{Error, SqlState};
+use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
+use crate::exec::{Frame, Reader, Run, SelectStream, StatementContext, evaluate, memory};
+use crate::parse::{Parsed, Statement};
+use crate::plan::expression::Scope;
+use crate::plan::variables::{NestedPlan, RoutineScope, Variables};
+use crate::plan::{Body, Plan};
+use crate::storage::DetachedView;
+use crate::types::Type;
+use crate::value::{Row, Value};
+
+/// A loop reads this many bytes of its query ahead. If that is all, it needs no mark and keeps no table in use.
+const PREFETCH_BYTES: usize = 4 << 20;
+/// The rows of the first and of later fetches of a loop whose query locks or has effects, as in PostgreSQL.
+const FIRST_FETCH_ROWS: usize = 10;
+const LATER_FETCH_ROWS: usize = 50;
+
+/// A statement inside a routine, with its newest plan. It must always be used with the same result type.
+#[derive(Debug)]
+pub(crate) struct NestedStatement {
+    pub parsed: Parsed,
+    plan: Mutex<Option<(Arc<Plan>, Kept)>>,
+}
+
+/// The result of a complete statement.
+pub(crate) struct Executed {
+    /// With a result type, each row is one converted value.
+    pub rows: Vec<Row>,
+    /// The columns before that conversion; `None` if the statement returns no rows.
+    pub columns: Option<Arc<[Column]>>,
+    /// The number of rows changed, or else returned.
+    pub count: u64,
+    /// As in the command tag.
+    pub command: &'static str,
+    pub plan: Arc<Plan>,
+}
+
+/// The rows of a statement, which other statements may interrupt.
+pub(crate) struct NestedRows {
+    columns: Arc<[Column]>,
+    ready: std::vec::IntoIter<Row>,
+    rest: Option<Box<Suspended>>,
+}
+
+struct Suspended {
+    run: Run,
+    stream: Box<SelectStream>,
+    view: Option<DetachedView>,
+}
+
+/// The part of a query's result that is read at once.
+#[derive(Clone, Copy)]
+enum Wanted {
+    All,
+    First(usize),
+    /// All rows are counted, and none is kept.
+    Count,
+    /// The rest is left for a loop to fetch.
+    Prefetch,
+}
+
+impl NestedStatement {
+    pub(crate) fn new(parsed: Parsed) -> NestedStatement {
+        NestedStatement { parsed, plan: Mutex::new(None) }
+    }
+
+    fn cached(&self, context: &StatementContext, variables: &dyn Variables) -> Option<Arc<Plan>> {
+        let plan = locked(&self.plan).as_ref()?.0.clone();
+        let fits = plan.fits(&context.catalog, &context.search_path().ok()?)
+            && plan.nested.as_ref().is_some_and(|nested| nested.fits(variables));
+        (fits && plan.is_current(context)).then_some(plan)
+    }
+
+    fn planned(&self, context: &StatementContext, scope: RoutineScope<'_>) -> Result<Arc<Plan>, Error> {
+        if let Some(plan) = self.cached(context, scope.variables) {
+            return Ok(plan);
+        }
+        let (plan, memory) =
+            Kept::of(|| Plan::in_routine(&self.parsed, &context.catalog, context, scope).map(Arc::new));
+        let plan = plan?;
+        *locked(&self.plan) = Some((plan.clone(), memory));
+        Ok(plan)
+    }
+}
+
+impl NestedRows {
+    /// The columns, before any conversion to a result type.
+    pub(crate) fn columns(&self) -> &Arc<[Column]> {
+        &self.columns
+    }
+}
+
+fn nested_part(plan: &Plan) -> Result<&NestedPlan, Error> {
+    plan.nested.as_deref().ok_or_else(|| Error::internal("a routine ran a top-level plan"))
+}
+
+impl Invocation<'_> {
+    /// The authorized plan of a statement, under a catalog that may be relied on.
+    pub(crate) async fn plan(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+    ) -> Result<Arc<Plan>, Error> {
+        self.refresh();
+        self.admit(&statement.parsed)?;
+        if self.context.nesting.has_no_tables {
+            let plan = statement.planned(&self.context, scope)?;
+            let uses_storage = !plan.tables.is_empty() || !plan.sequences.is_empty() || plan.effects.is_utility;
+            return if uses_storage { Err(table_access()) } else { Ok(plan) };
+        }
+        loop {
+            let mut planned = statement.planned(&self.context, scope);
+            let (rights, reads_past) = (self.context.rights()?, self.context.nesting.reads_past);
+            if let Ok(plan) = &planned
+                && !rights.is_superuser
+                && let Err(refusal) = Box::pin(authorize(plan, &rights, reads_past, &self.context)).await
+            {
+                planned = Err(refusal);
+            }
+            if catalog_holds(&planned, self.transaction).await? {
+                return planned;
+            }
+            let catalog = self.transaction.catalog().await?;
+            self.adopt_catalog(catalog)?;
+        }
+    }
+
+    /// Runs a statement. A query stops after `limit` rows, and a row change returns that many at most. With a limit of
+    /// zero a query runs to completion, and its rows are only counted.
+    pub(crate) async fn execute(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+        limit: Option<usize>,
+    ) -> Result<Executed, Error> {
+        let wanted = limit.map_or(Wanted::All, |limit| if limit == 0 { Wanted::Count } else { Wanted::First(limit) });
+        Ok(Box::pin(self.run(statement, scope, wanted)).await?.0)
+    }
+
+    /// The value and the type of `SELECT expression`. It is NULL if there is no row.
+    pub(crate) async fn evaluate(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+    ) -> Result<(Value, Type), Error> {
+        let simple = statement.cached(&self.context, scope.variables);
+        if let Some(plan) = &simple
+            && let (Some(nested), Body::Select(select)) = (&plan.nested, &plan.body)
+            && let (true, [expr], [column]) = (nested.is_simple, &select.output[..], &select.columns[..])
+        {
+            let parameters = nested.parameters(scope.variables);
+            let inputs = Scope { context: &self.context, parameters: &parameters, slots: &[], arguments: &[] };
+            let mut value = expr.eval(&inputs, &[])?;
+            if let Some(conversion) = &nested.result {
+                value = conversion.eval(&inputs, &[value])?;
+            }
+            self.refresh();
+            return Ok((value, scope.result.map_or(&column.ty, |result| &result.ty).clone()));
+        }
+        let Executed { mut rows, columns, .. } = self.execute(statement, scope, Some(2)).await?;
+        let ty = match (scope.result, columns.as_deref().unwrap_or_default()) {
+            (Some(result), _) => result.ty.clone(),
+            (None, [column]) => column.ty.clone(),
+            (None, columns) => return Err(Error::syntax(format!("query returned {} columns", columns.len()))),
+        };
+        if rows.len() > 1 {
+            return Err(Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row"));
+        }
+        Ok((rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null), ty))
+    }
+
+    /// 42P11 unless the statement returns rows.
+    pub(super) async fn columns_to_open(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+    ) -> Result<Arc<[Column]>, Error> {
+        let plan = self.plan(statement, scope).await?;
+        plan.columns.clone().ok_or_else(|| {
+            let message = format!("cannot open {} query as cursor", super::session_statements::command(&plan));
+            Error::new(SqlState::new("42P11"), message)
+        })
+    }
+
+    /// Starts a statement whose rows [`Invocation::next_row`] returns. Later statements do not change them.
+    pub(crate) async fn open(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+    ) -> Result<NestedRows, Error> {
+        let columns = self.columns_to_open(statement, scope).await?;
+        let (executed, rest) = Box::pin(self.run(statement, scope, Wanted::Prefetch)).await?;
+        Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready: executed.rows.into_iter(), rest })
+    }
+
+    /// `None` after the last row.
+    pub(crate) async fn next_row(&mut self, rows: &mut NestedRows) -> Result<Option<Row>, Error> {
+        loop {
+            if let Some(row) = rows.ready.next() {
+                return Ok(Some(row));
+            }
+            let Some(mut rest) = rows.rest.take() else { return Ok(None) };
+            if let Some(batch) = Box::pin(self.resume(&mut rest)).await? {
+                (rows.ready, rows.rest) = (batch.into_iter(), Some(rest));
+            }
+        }
+    }
+
+    async fn resume(&mut self, rest: &mut Suspended) -> Result<Option<Vec<Row>>, Error> {
+        let Suspended { run, stream, view } = rest;
+        let nesting = &mut run.context.nesting;
+        nesting.in_subtransaction = self.context.nesting.in_subtransaction;
+        let own_mark = nesting.point.as_ref().and_then(|point| point.mark());
+        let mark = if nesting.shares_snapshot { self.caller_mark() } else { own_mark };
+        self.transaction.read_as_of(mark);
+        view.iter_mut().for_each(|view| self.transaction.swap_view(&mut **view));
+        let demand = if is_fetched_lazily(&run.plan) { LATER_FETCH_ROWS } else { usize::MAX };
+        let result = match self.pull(run, stream, demand).await {
+            Ok(Some(batch)) => self.converted(batch, run).await.map(Some),
+            Ok(None) if view.is_some() => self.transaction.end_statement().await.map(|()| None),
+            other => other,
+        };
+        let result = self.validated(result, view.is_some()).await;
+        view.iter_mut().for_each(|view| self.transaction.swap_view(&mut **view));
+        self.refresh();
+        result
+    }
+
+    async fn run(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+        wanted: Wanted,
+    ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
+        self.check_limits()?;
+        let plan = self.plan(statement, scope).await?;
+        self.check_allowed(&plan)?;
+        check_writable(&plan, &self.context)?;
+        let run = self.execution_of(&plan, scope.variables)?;
+        let shares_snapshot = self.context.nesting.shares_snapshot;
+        let mark = if shares_snapshot { self.caller_mark() } else { None };
+        self.transaction.read_as_of(mark);
+        let reads = !plan.tables.is_empty() || plan.effects.calls_routines || plan.effects.is_utility;
+        let outer_view = if reads && !shares_snapshot { self.transaction.renew_view() } else { None };
+        rely_on(&plan, self.transaction);
+        if plan.effects.writers > 0 {
+            self.context.remembered.routines.before_write(&plan, &self.context.catalog, self.transaction);
+        }
+        let result = self.run_in_view(run, wanted, outer_view.is_some()).await;
+        let result = self.validated(result, outer_view.is_some()).await;
+        if let Some(mut view) = outer_view {
+            self.transaction.swap_view(&mut *view);
+        }
+        self.refresh();
+        result
+    }
+
+    fn execution_of(&self, plan: &Arc<Plan>, variables: &dyn Variables) -> Result<Run, Error> {
+        let (nested, mut context) = (nested_part(plan)?, self.context.clone());
+        context.nesting.relations = nested.relations(variables);
+        if !context.nesting.shares_snapshot {
+            context.nesting.point = None;
+        }
+        Ok(Run::within(plan.clone(), context, nested.parameters(variables)))
+    }
+
+    /// Validates the reads that an error rests on, unless the top-level statement will.
+    async fn validated<T>(&mut self, result: Result<T, Error>, has_own_view: bool) -> Result<T, Error> {
+        let is_due = (has_own_view || self.context.nesting.in_subtransaction)
+            && self.context.remembered.coordination.wanted().is_none();
+        match result {
+            Err(error) if is_due => Err(valid(error, self.transaction).await),
+            result => result,
+        }
+    }
+
+    async fn run_in_view(
+        &mut self,
+        mut run: Run,
+        wanted: Wanted,
+        has_own_view: bool,
+    ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
+        let plan = run.plan.clone();
+        let (rows, tag, stream) = match self.start(&mut run, wanted).await? {
+            Outcome::Rows(_, Some(mut stream)) => {
+                let (rows, count, is_done) = self.collect(&run, &mut stream, wanted).await?;
+                (rows, CommandTag::counted("SELECT", count), (!is_done).then_some(stream))
+            }
+            Outcome::Written(mut rows, tag) => {
+                let count = tag.rows.unwrap_or(rows.len() as u64);
+                match wanted {
+                    Wanted::First(limit) => rows.truncate(limit),
+                    Wanted::Count => rows.clear(),
+                    Wanted::All | Wanted::Prefetch => {}
+                }
+                (rows, CommandTag::counted(tag.command, count), None)
+            }
+            Outcome::Done(tag) => (Vec::new(), tag, None),
+            _ => return Err(Error::internal("a statement inside a routine was left incomplete")),
+        };
+        let (rows, columns) = (self.converted(rows, &run).await?, plan.columns.clone());
+        let executed = Executed { rows, columns, count: tag.rows.unwrap_or(0), command: tag.command, plan };
+        let Some(stream) = stream else {
+            if has_own_view {
+                self.transaction.end_statement().await?;
+            }
+            return Ok((executed, None));
+        };
+        run.ensure_read_point(self.transaction);
+        let view = if has_own_view { self.transaction.detach_view().await? } else { None };
+        Ok((executed, Some(Box::new(Suspended { run, stream, view }))))
+    }
+
+    /// Runs everything but a query, which is only prepared.
+    async fn start(&mut self, run: &mut Run, wanted: Wanted) -> Result<Outcome, Error> {
+        let plan = run.plan.clone();
+        let utility = if let Body::Utility(statement) = &plan.body { Some(&**statement) } else { None };
+        if let Some(outcome) = utility.map(|statement| self.run_for_session(statement)).transpose()?.flatten() {
+            return Ok(outcome);
+        }
+        let rows = match wanted {
+            Wanted::First(limit) => Some(limit as u64),
+            Wanted::Prefetch if is_fetched_lazily(&plan) => Some(FIRST_FETCH_ROWS as u64),
+            _ => None,
+        };
+        let (mode, mut notices) = (Mode { alone: false, repeated: false, start: Start::Lazily(rows) }, Vec::new());
+        let outcome = Box::pin(perform(run, mode, self.transaction, &mut notices)).await;
+        notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
+        let outcome = outcome?;
+        if let Some(Statement::Ddl(ddl)) = utility {
+            // Its own use of a table is no obstacle.
+            run.context.nesting.point = None;
+            let catalog = self.transaction.catalog().await?;
+            if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog) {
+                let message =
+                    format!("cannot {} \"{name}\" because it is being used by active queries in this session", ddl.tag);
+                return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+            }
+            self.context.top_level.set_catalog(catalog);
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the rows that are kept, the number of rows read, and whether the query is finished.
+    async fn collect(
+        &mut self,
+        run: &Run,
+        stream: &mut SelectStream,
+        wanted: Wanted,
+    ) -> Result<(Vec<Row>, u64, bool), Error> {
+        let limit = match wanted {
+            Wanted::First(limit) => limit,
+            Wanted::Prefetch if is_fetched_lazily(&run.plan) => FIRST_FETCH_ROWS,
+            _ => usize::MAX,
+        };
+        let (mut rows, mut count, mut held) = (Vec::new(), 0, 0);
+        while let Some(batch) = self.pull(run, stream, limit - rows.len()).await? {
+            count += batch.len() as u64;
+            if !matches!(wanted, Wanted::Count) {
+                held += memory(&batch);
+                rows.extend(batch);
+            }
+            match wanted {
+                Wanted::First(_) if rows.len() >= limit => {
+                    rows.truncate(limit);
+                    return Ok((rows, limit as u64, true));
+                }
+                Wanted::Prefetch if rows.len() >= limit || held > PREFETCH_BYTES => {
+                    return Ok((rows, count, stream.is_done()));
+                }
+                Wanted::All => run.check_memory(held)?,
+                _ => {}
+            }
+        }
+        Ok((rows, count, true))
+    }
+
+    async fn pull(&mut self, run: &Run, stream: &mut SelectStream, demand: usize) -> Result<Option<Vec<Row>>, Error> {
+        let Body::Select(select) = &run.plan.body else { return Err(Error::internal("a row stream has no query")) };
+        self.check_limits()?;
+        stream.pull(select, &Frame::new(run), &mut Reader::Direct(self.transaction), demand).await
+    }
+
+    /// Converts each row to the result type, if there is one.
+    async fn converted(&mut self, mut rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, Error> {
+        let Some(conversion) = &nested_part(&run.plan)?.result else { return Ok(rows) };
+        let calls_routine = conversion.calls_routine();
+        for row in &mut rows {
+            *row = if calls_routine {
+                Box::pin(evaluate::values(std::slice::from_ref(conversion), row, run, self.transaction)).await?
+            } else {
+                vec![conversion.eval(&run.scope(), row)?]
+            };
+        }
+        Ok(rows)
+    }
+}
+
+/// Whether reading ahead would be noticed.
+fn is_fetched_lazily(plan: &Plan) -> bool {
+    plan.effects.locks || plan.effects.calls_volatile || plan.effects.draws || plan.effects.may_wait
+}

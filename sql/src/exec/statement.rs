@@ -1,0 +1,320 @@
+//! The steps that top-level statements and statements inside routines share: authorization, validation of the
+//! catalog, and execution.
+
+use std::sync::Arc;
+
+use super::copy::{CopyInState, CopyOutState};
+use super::deferred::set_constraints;
+use super::locking::lock_tables;
+use super::routines::{call_statement, do_statement};
+use super::{
+    Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, explain_analyze, insert, memory,
+    merge, run_parts,
+};
+use crate::answer::{CommandTag, Notice};
+use crate::catalog::{Catalog, Rights, denied};
+use crate::context::EvalContext as _;
+use crate::error::{Error, SqlState};
+use crate::parse::privileges::Privileges;
+use crate::parse::{Role, SetDefault, SetValue, Statement};
+use crate::plan::{Body, Plan};
+use crate::settings::{check_privilege, unknown_setting};
+use crate::storage::{Database, Durability, Transaction, TransactionOptions, current_catalog, repeated};
+use crate::value::Row;
+
+/// The circumstances in which a plan runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Mode {
+    /// The statement is its whole transaction.
+    pub alone: bool,
+    /// It has lost a race before.
+    pub repeated: bool,
+    pub start: Start,
+}
+
+/// The part of a query that [`perform`] runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Start {
+    /// Until its rows take more than this many bytes.
+    Holding(usize),
+    /// Only its prerequisites. The caller expects to read this many rows, if not all.
+    Lazily(Option<u64>),
+}
+
+/// What an attempt came to.
+pub(crate) enum Outcome {
+    /// Rows so far, and the stream if there are more.
+    Rows(Vec<Row>, Option<Box<SelectStream>>),
+    /// All rows of a row change, with its tag.
+    Written(Vec<Row>, CommandTag),
+    Done(CommandTag),
+    /// Complete but for an index, which is built after the commit.
+    Building(CommandTag, Build),
+    CopyIn(Box<CopyInState>),
+    CopyOut(Box<CopyOutState>),
+}
+
+impl Outcome {
+    /// Whether nothing of the statement is left to do.
+    pub(crate) fn is_complete(&self) -> bool {
+        matches!(self, Outcome::Rows(_, None) | Outcome::Written(..) | Outcome::Done(_) | Outcome::Building(..))
+    }
+}
+
+pub(crate) async fn present_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
+    repeated(|| async {
+        let mut transaction = database.begin(&TransactionOptions { read_only: true, ..Default::default() })?;
+        let catalog = current_catalog(&mut *transaction).await?;
+        transaction.commit().await.map(|()| catalog)
+    })
+    .await
+}
+
+/// 42501 unless a plan may run. For a statement that `reads_past`, the present privileges count.
+pub(crate) async fn authorize(
+    plan: &Plan,
+    rights: &Rights,
+    reads_past: bool,
+    context: &StatementContext,
+) -> Result<(), Error> {
+    let present = if reads_past { Some(present_catalog(&*context.database).await?) } else { None };
+    let present = present.map(|stored| context.remembered.temporary.merge(stored));
+    plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(&context.catalog)))
+}
+
+/// Whether the result of planning stands. If not, the statement must be planned with the transaction's new catalog.
+pub(crate) async fn catalog_holds(
+    planned: &Result<Arc<Plan>, Error>,
+    transaction: &mut dyn Transaction,
+) -> Result<bool, Error> {
+    if let Ok(plan) = planned
+        && transaction.meets_ddl()
+        && transaction.await_tables(&plan.tables, plan.effects.writes_or_locks()).await?
+    {
+        return Ok(false);
+    }
+    match planned {
+        // Its data come once, so it cannot be repeated with another catalog.
+        Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => transaction.catalog_is_newest().await,
+        Ok(plan) if !plan.shows_catalog => Ok(true),
+        // Errors, and answers about tables, must not come from an outdated catalog.
+        _ => transaction.catalog_is_current().await,
+    }
+}
+
+/// Has the transaction validate the parts of the catalog that a plan rests on.
+pub(crate) fn rely_on(plan: &Plan, transaction: &mut dyn Transaction) {
+    for table in &plan.tables {
+        transaction.uses_table(table);
+    }
+    for row in plan.names.rows() {
+        transaction.uses_catalog_row(row);
+    }
+}
+
+/// 25006 for a write in a read-only transaction or database.
+pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<(), Error> {
+    match plan.effects.read_only_refusal {
+        Some(command) if context.read_only => Err(Error::read_only(command)),
+        Some(command) if context.database.durability() == Durability::ReadOnly => Err(Durability::refusal(command)),
+        _ => Ok(()),
+    }
+}
+
+/// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
+pub(crate) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Error {
+    // Errors of the transaction itself, of the system and of limits say nothing about data. But a row that is newer than the plan's
+    // table looks damaged.
+    if matches!(error.code.class(), "53" | "57")
+        || error.code == SqlState::LOCK_NOT_AVAILABLE
+        || (error.ends_transaction() && error.code != SqlState::DATA_CORRUPTED)
+    {
+        return error;
+    }
+    match transaction.validate().await {
+        Ok(()) => error,
+        Err(stale) => stale,
+    }
+}
+
+/// Removes the values from a violated constraint's error, if they are of a table that the user may not read.
+pub(crate) fn conceal(error: &mut Error, catalog: &Catalog, rights: Option<&Rights>) {
+    let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
+    // One that is not known yet is of the user's own transaction.
+    let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
+    let keys =
+        table.iter().flat_map(|table| &table.foreign_keys).filter(|key| error.constraint.as_ref() == Some(&key.name));
+    let mut shown = keys.filter_map(|key| catalog.table_by_id(key.parent)).chain(table);
+    let may_read = |rights: &Rights| shown.all(|table| rights.has(&table.acl, Privileges::SELECT, |_| false));
+    if !rights.is_some_and(may_read) {
+        error.detail = None;
+    }
+}
+
+/// Before a statement that may draw from sequences.
+async fn prepare_numbers(run: &Run, mode: Mode, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let (plan, numbers, database) = (&run.plan, &run.context.remembered.numbers, &*run.context.database);
+    let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
+    numbers.forget_epochs();
+    for sequence in &plan.sequences {
+        transaction.uses_sequence(sequence);
+        if only_inserts && mode.alone && !mode.repeated && !plan.effects.calls_routines {
+            numbers.presume_epoch(database, sequence, transaction);
+        }
+        // That it has run out is for a row to say that needs a number.
+        if !run.context.read_only
+            && let Err(error) = numbers.prepare(database, sequence).await
+            && error.code != SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Runs a plan: a query up to its first rows, and anything else but COPY to completion.
+pub(crate) async fn perform(
+    run: &mut Run,
+    mode: Mode,
+    transaction: &mut dyn Transaction,
+    notices: &mut Vec<Notice>,
+) -> Result<Outcome, Error> {
+    if run.plan.effects.calls_routines {
+        run.ensure_read_point(transaction);
+    }
+    if !run.plan.sequences.is_empty() || run.plan.shows_catalog {
+        Box::pin(prepare_numbers(run, mode, transaction)).await?;
+    }
+    if let Some(explanation) = run.plan.analyze {
+        let database = run.context.database.clone();
+        let rows = Box::pin(explain_analyze(explanation, run, &*database, transaction)).await?;
+        return Ok(Outcome::Written(rows, CommandTag::plain("EXPLAIN")));
+    }
+    if run.has_parts() {
+        let database = run.context.database.clone();
+        let written = Box::pin(run_parts(run, &*database, transaction)).await?;
+        if !matches!(run.plan.body, Body::CopyOut(..) | Body::Utility(_)) {
+            return Ok(Outcome::Written(written.rows, CommandTag::counted(run.plan.body.command(), written.count)));
+        }
+    } else if !run.plan.prerequisites.is_empty() {
+        let database = run.context.database.clone();
+        Box::pin(run.prepare(&*database, transaction)).await?;
+    }
+    let plan = run.plan.clone();
+    match &plan.body {
+        Body::Select(select) => {
+            let (frame, mut reader) = (Frame::new(run), Reader::Direct(transaction));
+            let hold = match mode.start {
+                Start::Holding(bytes) => bytes,
+                Start::Lazily(rows) => {
+                    return Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &frame, rows)?))));
+                }
+            };
+            let mut stream = SelectStream::start(select, &frame, None)?;
+            let mut rows = Vec::new();
+            let mut held = 0;
+            loop {
+                let Some(batch) = stream.pull(select, &frame, &mut reader, usize::MAX).await? else {
+                    return Ok(Outcome::Rows(rows, None));
+                };
+                held += memory(&batch);
+                if rows.is_empty() {
+                    rows = batch;
+                } else {
+                    rows.extend(batch);
+                }
+                if stream.is_done() {
+                    return Ok(Outcome::Rows(rows, None));
+                }
+                if held > hold {
+                    return Ok(Outcome::Rows(rows, Some(Box::new(stream))));
+                }
+            }
+        }
+        Body::Insert(plan) => {
+            let written = Box::pin(insert(plan, run, transaction, None)).await?;
+            Ok(Outcome::Written(written.rows, CommandTag::counted("INSERT", written.count)))
+        }
+        Body::Change(update) => {
+            let written = Box::pin(change(update, run, transaction, None)).await?;
+            Ok(Outcome::Written(written.rows, CommandTag::counted(plan.body.command(), written.count)))
+        }
+        Body::Merge(plan) => {
+            Ok(Outcome::Done(CommandTag::counted("MERGE", Box::pin(merge(plan, run, transaction, None)).await?.count)))
+        }
+        Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
+        Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),
+        Body::Explain(lines) => Ok(Outcome::Written(run.plan.explain_result(lines)?, CommandTag::plain("EXPLAIN"))),
+        Body::Utility(statement) => match &**statement {
+            Statement::Ddl(statement) => {
+                // The query of CREATE TABLE AS runs after the catalog was changed.
+                run.context.nesting.within_ddl |= plan.table_query.is_none();
+                Ok(match Box::pin(ddl_scope::run(statement, mode.alone, run, transaction, notices)).await? {
+                    (tag, Some(build)) => Outcome::Building(tag, build),
+                    (tag, None) => Outcome::Done(tag),
+                })
+            }
+            Statement::SetConstraints { names, deferred } => {
+                Box::pin(set_constraints(names, *deferred, &run.context, transaction)).await?;
+                Ok(Outcome::Done(CommandTag::plain("SET CONSTRAINTS")))
+            }
+            Statement::Lock(statement) => {
+                Box::pin(lock_tables(statement, run, transaction)).await?;
+                Ok(Outcome::Done(CommandTag::plain("LOCK TABLE")))
+            }
+            Statement::SetDefault(statement) => {
+                Box::pin(set_default(statement, &run.context, transaction)).await?;
+                Ok(Outcome::Done(CommandTag::plain(statement.tag)))
+            }
+            Statement::Call(_) => {
+                Ok(Outcome::Written(call_statement(run, transaction).await?, CommandTag::plain("CALL")))
+            }
+            Statement::Do(body) => {
+                do_statement(body, &run.context, transaction).await?;
+                Ok(Outcome::Done(CommandTag::plain("DO")))
+            }
+            _ => Err(Error::internal("a statement of the session was planned")),
+        },
+    }
+}
+
+/// ALTER DATABASE and ALTER ROLE. Errors: 42501, 3D000, 0A000 for another database, and those of SET.
+async fn set_default(
+    statement: &SetDefault,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    statement.database.iter().try_for_each(|name| context.require_own_database(name))?;
+    let role = match &statement.role {
+        Role::All => None,
+        Role::Current => Some(context.user()),
+        Role::Named(name) => Some(&**name),
+    };
+    let rights = context.rights()?;
+    if let Some(role) = role.filter(|_| statement.value != Some(SetValue::Default)) {
+        rights.of(role)?;
+    }
+    match role {
+        Some(role) if role == rights.user || rights.manages(role) => {}
+        Some(role) => return Err(denied(format!("permission denied to alter role \"{role}\""))),
+        None if rights.is_superuser => {}
+        None => {
+            let catalog = current_catalog(transaction).await?;
+            rights.require_owner(&catalog.acl().database, "database", &context.identity.database)?;
+        }
+    }
+    // It would choose the role of all, or keep them out.
+    if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
+        return Err(denied("must be superuser to set a default for parameter \"role\" that applies to all roles"));
+    }
+    let (name, settings) = (statement.name.as_deref(), &context.settings);
+    name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;
+    let value = match (name, &statement.value) {
+        (Some(name), Some(SetValue::Values(parts))) => Some(settings.as_default(name, parts)?),
+        (Some(name), None) => {
+            Some(settings.as_default(name, &[settings.get(name).ok_or_else(|| unknown_setting(name))?])?)
+        }
+        _ => None,
+    };
+    context.remembered.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
+}
