@@ -9,7 +9,7 @@ mod known;
 mod shared;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, SqlState};
@@ -219,35 +219,6 @@ impl View {
     }
 }
 
-/// A change of a setting that a statement asked for: to be made when it has ended well.
-#[derive(Clone, Debug)]
-pub struct Wish {
-    scope: SetScope,
-    name: String,
-    value: String,
-}
-
-/// The changes that one statement asks for, in order.
-#[derive(Clone, Debug, Default)]
-pub struct Wishes(Arc<Mutex<Vec<Wish>>>);
-
-impl Wishes {
-    /// Adds one.
-    pub fn push(&self, scope: SetScope, name: &str, value: &str) {
-        let wish = Wish { scope, name: name.to_lowercase(), value: value.to_owned() };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(wish);
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-    }
-
-    fn take(&self) -> Vec<Wish> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
 /// What the settings of a transaction were at one moment, to go back to; cheap to make.
 #[derive(Clone, Debug)]
 pub struct Mark {
@@ -331,14 +302,6 @@ impl Settings {
             change(&mut self.pending, &self.initial)?;
         }
         Ok(())
-    }
-
-    /// Makes the changes that a statement asked for.
-    ///
-    /// # Errors
-    /// As [`Settings::set`]; not expected, as each was tried when it was asked for.
-    pub fn fulfil(&mut self, wishes: &Wishes) -> Result<(), Error> {
-        wishes.take().into_iter().try_for_each(|wish| self.set_text(wish.scope, &wish.name, Some(&wish.value)))
     }
 
     /// RESET, or RESET ALL with `None`.

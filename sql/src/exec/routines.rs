@@ -21,14 +21,10 @@ use futures::future::BoxFuture;
 
 pub(crate) use cursors::CursorMove;
 pub(crate) use invocation::Invocation;
+pub(crate) use nested::{Executed, NestedRows, NestedStatement};
 pub(crate) use no_tables::NoTables;
 pub(crate) use read_points::ReadPoint;
 pub(crate) use state::{Nesting, RoutineState, TopLevel};
-#[allow(unused_imports)]
-pub(crate) use {
-    invocation::Subtransaction,
-    nested::{Executed, NestedRows, NestedStatement},
-};
 
 use super::{Run, StatementContext, evaluate};
 use crate::cancel::check_interrupt;

@@ -208,9 +208,10 @@ impl<'a> Invocation<'a> {
             context.remembered.temporary.set_scope(Default::default());
             let catalog = self.transaction.catalog().await?;
             self.context.catalog = subtransaction.catalog.clone();
-            if catalog.stamp() != subtransaction.catalog.stamp() || self.context.top_level.changed_catalog().is_some() {
-                self.adopt_catalog(catalog)?;
+            if self.context.top_level.changed_catalog().is_some() {
+                self.context.top_level.set_catalog(catalog.clone());
             }
+            self.adopt_catalog(catalog)?;
         }
         self.release(subtransaction);
         self.refresh();
@@ -219,7 +220,11 @@ impl<'a> Invocation<'a> {
 
     /// Continues with a catalog that other transactions may have changed.
     pub(super) fn adopt_catalog(&mut self, catalog: Arc<Catalog>) -> Result<(), Error> {
-        if catalog.stamp() != self.context.catalog.stamp()
+        if catalog.stamp() == self.context.catalog.stamp() {
+            return Ok(());
+        }
+        // DDL has its changes checked when it is complete.
+        if !self.context.nesting.within_ddl
             && let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog)
         {
             return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction")));

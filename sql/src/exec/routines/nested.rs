@@ -123,6 +123,8 @@ impl Invocation<'_> {
             return if uses_storage { Err(table_access()) } else { Ok(plan) };
         }
         loop {
+            let catalog = self.transaction.catalog().await?;
+            self.adopt_catalog(catalog)?;
             let mut planned = statement.planned(&self.context, scope);
             let (rights, reads_past) = (self.context.rights()?, self.context.nesting.reads_past);
             if let Ok(plan) = &planned
@@ -134,8 +136,6 @@ impl Invocation<'_> {
             if catalog_holds(&planned, self.transaction).await? {
                 return planned;
             }
-            let catalog = self.transaction.catalog().await?;
-            self.adopt_catalog(catalog)?;
         }
     }
 
