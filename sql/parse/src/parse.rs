@@ -19,6 +19,7 @@ mod constraint;
 mod coordination;
 mod copy;
 mod create_table;
+pub mod cte_clauses;
 mod cursor;
 mod data_type;
 pub mod database;
@@ -34,6 +35,7 @@ mod nested_clauses;
 pub mod plpgsql;
 pub mod privileges;
 pub mod qualified;
+pub mod qualify;
 mod refuse;
 pub mod roles;
 mod routine;
@@ -325,6 +327,7 @@ impl From<Error> for Stop {
 
 /// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
+    cte_clauses::rewrite(tokens);
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);
     target_subscripts::rewrite(tokens);

@@ -111,7 +111,7 @@ pub(super) static KNOWN: &[Known] = &[
     reported("integer_datetimes", "on", Kind::Fixed, "Always on."),
     reported("IntervalStyle", "postgres", Kind::Format, "How intervals are printed."),
     known("jit", "off", Kind::Bool, ACCEPTED),
-    reported("is_superuser", "on", Kind::Fixed, "Whether the user was a superuser when the session began."),
+    reported("is_superuser", "on", Kind::Fixed, "Whether the current role is a superuser."),
     known("lc_messages", "C", Kind::Text, ACCEPTED),
     known("lc_monetary", "C", Kind::Text, ACCEPTED),
     known("lc_numeric", "C", Kind::Text, ACCEPTED),

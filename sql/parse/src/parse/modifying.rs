@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, SetExpr};
 
-use super::{Insert, Statement, parse};
+use super::{Insert, Statement, parse, stored};
 use crate::error::{Error, SqlState};
 
 /// Whether the query is a data-modifying statement.
@@ -28,8 +28,13 @@ pub fn modifying_statement(query: &ast::Query, place: &str) -> Result<Statement,
                 && let Some(ast::ConflictTarget::Columns { columns, predicate }) = &conflict.conflict_target
             {
                 let columns = columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-                let predicate = predicate.as_ref().map(|it| format!("WHERE {it}")).unwrap_or_default();
-                let alone = parse(&format!("INSERT INTO t VALUES (0) ON CONFLICT ({columns}) {predicate} DO NOTHING"))?;
+                let predicate =
+                    predicate.as_ref().map(|it| format!("WHERE {}", stored::text(it.clone()))).unwrap_or_default();
+                let text = format!("INSERT INTO t VALUES (0) ON CONFLICT ({columns}) {predicate} DO NOTHING");
+                let alone = parse(&text).map_err(|mut error| {
+                    error.position = None;
+                    error
+                })?;
                 if let Some(Statement::Insert(alone)) = alone.first().map(|parsed| &*parsed.statement) {
                     insert.arbiter.clone_from(&alone.arbiter);
                 }

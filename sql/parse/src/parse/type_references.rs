@@ -42,6 +42,14 @@ fn element_mut(mut written: &mut DataType) -> &mut DataType {
     }
 }
 
+/// The location of the name of a type that the library does not know.
+pub fn type_start(written: &DataType) -> Option<sqlparser::tokenizer::Location> {
+    match element_mut(&mut written.clone()) {
+        DataType::Custom(name, _) => Some(name.0.first()?.as_ident()?.span.start),
+        _ => None,
+    }
+}
+
 /// The built-in type that `written` names, or else a reference to be resolved in the catalog.
 ///
 /// # Errors

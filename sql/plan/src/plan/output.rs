@@ -112,6 +112,9 @@ impl Binder<'_> {
     }
 
     fn whole_column(&mut self, relation: usize, column: usize, output: &mut Output) {
+        if self.level.relations[relation].shown_columns()[column].number == super::search_cycle::UNEXPANDED {
+            return;
+        }
         let value = self.level.value(relation, column, None);
         let relation = &self.level.relations[relation];
         let origin = &relation.shown_columns()[column];

@@ -156,10 +156,10 @@ impl Binder<'_> {
     fn routines_named(&mut self, schema: Option<&str>, name: &str) -> Result<Vec<Arc<Routine>>, Error> {
         let (catalog, mut rows) = (self.catalog, Vec::new());
         let found: Vec<Arc<Routine>> = match schema {
-            Some(schema) if self.binds_stored_text => {
+            Some(schema) if self.has_qualified_names() => {
                 catalog.schema(schema).into_iter().flat_map(|it| catalog.routines_in(it.id, name)).cloned().collect()
             }
-            None if self.binds_stored_text && is_function(name) => Vec::new(),
+            None if self.has_qualified_names() && is_function(name) => Vec::new(),
             _ => catalog.find_routines(&self.relied_path()?, schema, name, &mut rows)?.into_iter().cloned().collect(),
         };
         if !found.is_empty() {
@@ -293,6 +293,9 @@ impl Binder<'_> {
             Chosen::Routine { index, arguments, is_spread } => {
                 let routine = &name.routines[index];
                 self.rely_on_routine(routine, name.position);
+                if name.schema.is_none() {
+                    self.found_on_path(name.position, &routine.schema.name);
+                }
                 let values = arguments.into_iter().zip(given.values).map(|((at, ty), value)| (at, ty, value));
                 self.bind_routine(routine, values.collect(), is_spread).map(Resolution::Routine)
             }

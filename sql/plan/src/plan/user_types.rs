@@ -11,7 +11,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{Procedure, overloads};
 use crate::parse::ddl::Indexed;
 use crate::parse::qualified::check_parts;
-use crate::parse::type_references::{Name, type_or_reference, with_names};
+use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
 use crate::parse::{Positions, fold, stored};
 use crate::types::Type;
 
@@ -23,13 +23,19 @@ pub(super) fn row_type(table: &Table) -> Type {
 impl<'a> Binder<'a> {
     /// The type that a statement names. For a domain this is its base type.
     pub(super) fn type_named(&mut self, written: &ast::DataType) -> Result<Type, Error> {
-        self.present_type(&type_or_reference(written)?)
+        self.type_and_domain(written).map(|(ty, _)| ty)
     }
 
     /// As [`Binder::type_named`], with the id of the domain if it names one.
     pub(super) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
         let named = type_or_reference(written)?;
         let found = self.catalog_type(&named)?;
+        if let (Some(found), Some((None, _))) = (found, name_of(&named))
+            && !matches!(found.object, Object::Extension(_))
+            && let Some(schema) = found.object.schema()
+        {
+            self.found_on_path(type_start(written).and_then(|start| self.positions.at(start)), &schema.name);
+        }
         let domain = found.and_then(CatalogType::domain).map(|domain| domain.shape.id);
         Ok((found.map_or(named, CatalogType::value_type), domain))
     }
@@ -49,7 +55,7 @@ impl<'a> Binder<'a> {
     pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
         let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
         let found = catalog.resolve_type(ty, |schema, name| {
-            match catalog.stored_type(schema, name).filter(|_| self.binds_stored_text) {
+            match catalog.stored_type(schema, name).filter(|_| self.has_qualified_names()) {
                 Some(found) => Ok(found),
                 None => self.find_type(schema, name, &mut rows),
             }

@@ -12,6 +12,7 @@ use sqlparser::ast::{self, SelectItem, SetExpr};
 use super::pinned::stored_query;
 use crate::catalog::Table;
 use crate::keywords::quote_ident;
+use crate::parse::cte_clauses::SearchAndCycle;
 use crate::parse::{column_name, fold, sort_order};
 use crate::plan::binder::Binder;
 use crate::plan::deparse::{Printer, Rank};
@@ -190,13 +191,22 @@ impl Printer<'_> {
         }
         self.layout().indent += STEP;
         let mut parts = Vec::new();
-        for (cte, name) in with.cte_tables.iter().zip(names) {
+        for (at, (cte, name)) in with.cte_tables.iter().zip(names).enumerate() {
+            if SearchAndCycle::of(cte).is_some() {
+                continue;
+            }
+            let clauses = with.cte_tables.get(at + 1).and_then(SearchAndCycle::of);
+            let outside = clauses.as_ref().map(|clauses| self.binder.hide_added_columns(&name, clauses));
             let columns = Vec::from_iter(cte.alias.columns.iter().map(|column| fold(&column.name)));
             let columns = if columns.is_empty() { String::new() } else { format!("({})", quoted_list(&columns)) };
             let how = cte.materialized.as_ref().map_or_else(String::new, |how| format!("{how} "));
             let query = self.query(&cte.query, Results { are_names_visible: true, ..Results::default() })?;
             let line = self.line("", 0, 0, 0);
-            parts.push(format!("{}{columns} AS {how}({line}{query}{line})", quote_ident(&name)));
+            if let Some(outside) = outside {
+                self.binder.with = outside;
+            }
+            let clauses = clauses.map(|clauses| clauses.to_string()).unwrap_or_default();
+            parts.push(format!("{}{columns} AS {how}({line}{query}{line}){clauses}", quote_ident(&name)));
             if !with.recursive {
                 self.binder.with.push(later.remove(0));
                 self.layout().ctes.push(name);
@@ -340,7 +350,10 @@ impl Printer<'_> {
         };
         for star in stars {
             let name = match star {
-                Star::Column { relation, column } => &self.binder.level.relations[relation].columns[column].name,
+                Star::Column { relation, column } => match &self.binder.level.relations[relation].columns[column] {
+                    column if column.number == crate::plan::search_cycle::UNEXPANDED => continue,
+                    column => &column.name,
+                },
                 Star::Merged(merged) => &self.binder.level.merged[merged].name,
             };
             let (name, (text, own_name)) = (name.clone(), self.layout.as_ref()?.levels.last()?.reference(star));

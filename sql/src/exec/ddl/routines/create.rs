@@ -9,6 +9,7 @@ use crate::parse::ddl::{
     WrittenType,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::plan::sql_routine;
 use crate::types::Type;
 
 /// As in PostgreSQL.
@@ -154,16 +155,27 @@ impl Editor<'_> {
         // The body may call the routine itself.
         self.store(Description::Routine(Box::new(routine.clone())));
         self.refuse_captured_calls(&routine)?;
-        self.validate_body(&routine)?;
+        self.validate_body(&mut routine)?;
         self.renew_dependents(routine.id)
     }
 
     /// Checks the body of a routine that is already in the catalog. Dumps switch this off for bodies in strings.
-    fn validate_body(&self, routine: &Routine) -> Result<(), Error> {
-        if matches!(routine.body, RoutineBody::Text(_)) && !self.context.settings.check_function_bodies() {
+    fn validate_body(&mut self, routine: &mut Routine) -> Result<(), Error> {
+        let catalog = self.catalog();
+        if !matches!(routine.body, RoutineBody::Text(_)) {
+            sql_routine::validate(routine, &catalog, &self.context)?;
+            self.store(Description::Routine(Box::new(routine.clone())));
             return Ok(());
         }
-        Err(Error::unsupported(format_args!("a routine in LANGUAGE {}", routine.language.name()), ""))
+        if !self.context.settings.check_function_bodies() {
+            return Ok(());
+        }
+        let mut context = self.context.clone();
+        context.settings = context.settings.with_clauses(&routine.settings)?;
+        match routine.language {
+            Language::Sql => sql_routine::validate(routine, &catalog, &context),
+            Language::Plpgsql => crate::exec::routines::plpgsql::validate(routine, &context),
+        }
     }
 
     /// 42501 without USAGE on the type.

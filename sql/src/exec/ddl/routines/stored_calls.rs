@@ -5,11 +5,20 @@ use std::collections::BTreeSet;
 use super::Editor;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Address, Catalog, Description, Object, Part, Routine, Table};
-use crate::error::Error;
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::RoutineBody;
 use crate::parse::type_references::{Name, with_names};
+use crate::plan::sql_routine;
 
 fn stored_name(routine: &Routine) -> String {
     qualified_name(&routine.schema.name, &routine.name)
+}
+
+fn captured_call(caller: &str) -> Error {
+    Error::unsupported(
+        format_args!("an overload that changes the meaning of a call in the definition of \"{caller}\""),
+        "Cast the arguments of that call to the exact parameter types first.",
+    )
 }
 
 /// Gives the calls in `texts` the names that the `used` routines have in `after`. Returns whether that was unambiguous.
@@ -70,12 +79,28 @@ impl Editor<'_> {
         routines.into_iter().try_for_each(|routine| self.refuse_captured_calls(routine))
     }
 
-    /// 0A000 if a new or renamed routine would take over a call in a default, a check or an index from its overload.
+    /// 0A000 if a new or renamed routine would take over a call in a stored definition from its overload.
     pub(super) fn refuse_captured_calls(&self, routine: &Routine) -> Result<(), Error> {
         let catalog = self.catalog();
         let others = catalog.routines_in(routine.schema.id, &routine.name).filter(|other| other.id != routine.id);
-        let mut callers = others.flat_map(|other| catalog.dependent_objects(other.id)).filter_map(Object::shape);
-        callers.try_for_each(|table| self.refuse_other_calls(table))
+        others.flat_map(|other| catalog.dependent_objects(other.id)).try_for_each(|caller| match caller {
+            Object::Routine(caller) => self.refuse_other_calls_in_body(caller),
+            other => other.shape().map_or(Ok(()), |table| self.refuse_other_calls(table)),
+        })
+    }
+
+    /// 0A000 unless an SQL-standard body calls the routines that it has edges to.
+    fn refuse_other_calls_in_body(&self, caller: &Routine) -> Result<(), Error> {
+        if matches!(caller.body, RoutineBody::Text(_)) {
+            return Ok(());
+        }
+        let catalog = self.catalog();
+        let is_new_call = |used: &Address| catalog.routine(used.object).is_some() && !caller.uses.contains(used);
+        let is_captured = match sql_routine::uses(caller, &catalog, &self.context) {
+            Ok(uses) => uses.iter().any(is_new_call),
+            Err(error) => error.code == SqlState::AMBIGUOUS_FUNCTION,
+        };
+        if is_captured { Err(captured_call(&caller.name)) } else { Ok(()) }
     }
 
     /// 0A000 unless the present expressions of a table call the routines that `recorded` has edges to.
@@ -91,9 +116,6 @@ impl Editor<'_> {
         if table.uses.iter().filter(|edge| is_call(edge)).eq(recorded.uses.iter().filter(|edge| is_call(edge))) {
             return Ok(());
         }
-        Err(Error::unsupported(
-            format_args!("an overload that changes the meaning of a call in the definition of \"{}\"", table.name),
-            "Cast the arguments of that call to the exact parameter types first.",
-        ))
+        Err(captured_call(&table.name))
     }
 }

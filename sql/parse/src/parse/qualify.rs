@@ -1,0 +1,71 @@
+//! Adds schemas to the names in a statement's text, and leaves the rest as it was written.
+
+use std::collections::BTreeMap;
+
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use super::strings::{BLOT, join_lines, text_of};
+use super::{Positions, START, is_word, tokenize};
+use crate::error::Error;
+use crate::keywords::quote_ident;
+
+/// Whether the string at this index is cast to `regclass`, or is the first argument of a sequence function.
+fn names_relation(tokens: &[TokenWithSpan], at: usize) -> bool {
+    match (&tokens[..at], &tokens[at + 1..]) {
+        (_, [cast, ty, ..]) if cast.token == Token::DoubleColon || is_word(cast, "AS") => is_word(ty, "regclass"),
+        ([.., function, open], [next, ..]) if open.token == Token::LParen => {
+            ["nextval", "currval", "setval"].iter().any(|name| is_word(function, name))
+                && matches!(next.token, Token::Comma | Token::RParen)
+        }
+        (before, _) => before.last().is_some_and(|ty| is_word(ty, "regclass")),
+    }
+}
+
+/// Qualifies the word at each position in `schemas`. A string that names a relation is replaced by the result of
+/// `relation`, if it has one.
+///
+/// # Errors
+/// 42601.
+pub fn with_schemas(
+    text: &str,
+    schemas: &BTreeMap<u32, String>,
+    mut relation: impl FnMut(&str) -> Option<String>,
+) -> Result<String, Error> {
+    let text = join_lines(text)?;
+    let positions = Positions::new(&text);
+    let tokens = tokenize(&text, START, &positions)?;
+    let (mut result, mut characters, mut next) = (String::new(), text.chars(), 1);
+    for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
+        let (Some(start), Some(end)) = (positions.at(span.start), positions.at(span.end)) else { continue };
+        let (new, replaced) = match (schemas.get(&start), text_of(token)) {
+            (Some(schema), _) if matches!(token, Token::Word(_)) => (format!("{}.", quote_ident(schema)), 0),
+            (_, Some(name)) if names_relation(&tokens, at) => {
+                let Some(name) = relation(name) else { continue };
+                (format!("'{}'", name.replace('\'', "''")), end - start)
+            }
+            _ => continue,
+        };
+        result.extend(characters.by_ref().take((start - next) as usize));
+        characters.by_ref().take(replaced as usize).for_each(drop);
+        result += &new;
+        next = start + replaced;
+    }
+    result.extend(characters);
+    result.retain(|character| character != BLOT);
+    Ok(result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_change() {
+        let text = "select 'ä', f(nextval('s'), 's'::regclass, 's') -- t\nfrom t";
+        let schemas = BTreeMap::from([(13, "a".to_owned()), (59, "B".to_owned())]);
+        assert_eq!(
+            with_schemas(text, &schemas, |name| Some(format!("\"o'\".{name}"))).unwrap(),
+            "select 'ä', a.f(nextval('\"o''\".s'), '\"o''\".s'::regclass, 's') -- t\nfrom \"B\".t"
+        );
+    }
+}

@@ -1,0 +1,68 @@
+//! Runs a routine in LANGUAGE sql: each statement in turn, and the rows of the last one are the result.
+
+use std::sync::Arc;
+
+use super::{Invocation, NestedStatement};
+use crate::context::{EvalContext as _, RoutineCall};
+use crate::error::Error;
+use crate::exec::StatementContext;
+use crate::parse::Statement;
+use crate::plan::routine_result::ResultType;
+use crate::plan::sql_routine::{self, Parameters};
+use crate::plan::variables::RoutineScope;
+use crate::value::{Row, Value};
+
+/// A body for the argument types and the result type of a call.
+struct Compiled {
+    /// Each with the text that its positions refer to.
+    statements: Vec<(NestedStatement, Arc<str>)>,
+    /// `None` if it returns nothing.
+    result: Option<ResultType>,
+}
+
+impl Compiled {
+    fn new(call: &RoutineCall, context: &StatementContext) -> Result<Compiled, Error> {
+        let statements = sql_routine::statements(&call.routine, context.database())?;
+        let result = sql_routine::result_type(&call.routine, &call.result_type, &statements, &context.catalog)?;
+        let statements = statements.into_iter().map(|it| (NestedStatement::new(it.parsed), it.text)).collect();
+        Ok(Compiled { statements, result })
+    }
+}
+
+/// Returns one value, or one for each row of a set.
+pub(super) async fn run(
+    call: &RoutineCall,
+    arguments: Row,
+    invocation: &mut Invocation<'_>,
+) -> Result<Vec<Value>, Error> {
+    let routine = &call.routine;
+    let at_startup = |error: Error| error.with_context(format!("SQL function \"{}\" during startup", routine.name));
+    let types = Vec::from_iter(call.argument_types.iter().chain([&call.result_type]).cloned());
+    let body =
+        invocation.compiled(routine, 0, &types, || Compiled::new(call, invocation.context())).map_err(at_startup)?;
+    let parameters = Parameters::new(routine, &call.argument_types, &arguments);
+    let mut rows = Vec::new();
+    for (number, (statement, text)) in (1..).zip(&body.statements) {
+        let result = body.result.as_ref().filter(|_| number == body.statements.len());
+        let scope = RoutineScope { variables: &parameters, result };
+        if matches!(*statement.parsed.statement, Statement::Call(_)) {
+            let plan =
+                invocation.plan(statement, scope).await.map_err(|error| at_startup(error.within_query(text, 0)))?;
+            sql_routine::refuse_outputs(&plan).map_err(at_startup)?;
+        }
+        let limit = if result.is_none() { Some(0) } else { (!routine.returns_set).then_some(1) };
+        rows = match invocation.execute(statement, scope, limit).await {
+            Ok(executed) => executed.rows,
+            // Only errors of binding have a position.
+            Err(error) if error.position.is_some() => return Err(at_startup(error.within_query(text, 0))),
+            Err(error) => {
+                return Err(error.with_context(format!("SQL function \"{}\" statement {number}", routine.name)));
+            }
+        };
+    }
+    let mut values = Vec::from_iter(rows.into_iter().flatten());
+    if !routine.returns_set {
+        values.resize(1, Value::Null);
+    }
+    Ok(values)
+}
