@@ -7,11 +7,12 @@ use rand::{Rng, SeedableRng};
 
 /// Words are separated by single spaces, so that mutations can work on words.
 const ACCEPTED: &[&str] = &[
-    "CREATE OR REPLACE FUNCTION s.f ( a int , OUT b t.c%TYPE , VARIADIC v text [ ] DEFAULT '{ä}' ) LANGUAGE sql STABLE \
-     STRICT SECURITY DEFINER COST 5 SET search_path = a , b SET work_mem FROM CURRENT AS $$ select 1 $$",
+    "CREATE OR REPLACE FUNCTION s.f ( a int , OUT b t.c%TYPE , VARIADIC v text [ ] DEFAULT '{ä}' ) LANGUAGE sql \
+     STABLE STRICT SECURITY DEFINER COST 5 SET search_path = a , b SET work_mem FROM CURRENT AS $$ select 1 $$",
     "CREATE FUNCTION f ( anyelement , double precision ) RETURNS TABLE ( a int ) LANGUAGE plpgsql ROWS 3 AS 'x'",
     "CREATE FUNCTION f ( a int = 1 ) RETURNS SETOF int RETURNS NULL ON NULL INPUT RETURN a + ( SELECT 1 )",
-    "CREATE PROCEDURE p ( INOUT a int ) BEGIN ATOMIC ; INSERT INTO t VALUES ( a ) ; SELECT CASE WHEN true THEN 1 END ; END",
+    "CREATE PROCEDURE p ( INOUT a int ) BEGIN ATOMIC ; INSERT INTO t VALUES ( a ) ; \
+     SELECT CASE WHEN true THEN 1 END ; END",
     "ALTER FUNCTION f ( int , IN a text ) IMMUTABLE PARALLEL SAFE RESET ALL RESTRICT",
     "ALTER ROUTINE s.f RENAME TO g",
     "DROP PROCEDURE IF EXISTS p ( ) , q CASCADE",
@@ -19,7 +20,8 @@ const ACCEPTED: &[&str] = &[
     "COMMENT ON FUNCTION f ( int ) IS 'ä'",
     "CALL s.p ( 1 , b => NULL )",
     "DO LANGUAGE plpgsql $x$ begin end $x$",
-    "CREATE TRIGGER g BEFORE INSERT OR UPDATE OF a , b ON t FOR EACH ROW WHEN ( new.a > 0 ) EXECUTE FUNCTION f ( 1 , 'x' )",
+    "CREATE TRIGGER g BEFORE INSERT OR UPDATE OF a , b ON t FOR EACH ROW WHEN ( new.a > 0 ) \
+     EXECUTE FUNCTION f ( 1 , 'x' )",
     "CREATE TRIGGER g AFTER UPDATE ON t REFERENCING OLD TABLE AS o NEW TABLE n FOR STATEMENT EXECUTE PROCEDURE s.f ( )",
     "CREATE CONSTRAINT TRIGGER g AFTER DELETE ON t DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION f ( )",
     "ALTER TRIGGER g ON t RENAME TO h",

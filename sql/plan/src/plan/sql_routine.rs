@@ -241,8 +241,8 @@ pub fn uses(routine: &Routine, catalog: &Arc<Catalog>, context: &dyn EvalContext
     Ok(used.filter(|used| used.object != routine.id).collect())
 }
 
-/// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified names, and the objects
-/// that it uses are added to [`Routine::uses`].
+/// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified names, and the
+/// objects that it uses are added to [`Routine::uses`].
 ///
 /// # Errors
 /// Those of parsing and binding; 42P13 for a result of another type; 0A000.
