@@ -208,6 +208,16 @@ impl View {
         }
     }
 
+    /// These settings under the SET clauses of a routine.
+    ///
+    /// # Errors
+    /// As [`Settings::set`].
+    pub fn with_clauses(&self, clauses: &[(String, String)]) -> Result<View, Error> {
+        let mut values = Values::clone(&self.0);
+        clauses.iter().try_for_each(|(name, value)| values.set(name, value))?;
+        Ok(View(Arc::new(values)))
+    }
+
     /// What a setting would be after a change, as SHOW prints it.
     ///
     /// # Errors
@@ -306,6 +316,17 @@ impl Settings {
     pub fn preset(&mut self, name: &str, value: &str) {
         for values in [&mut self.initial, &mut self.committed, &mut self.pending, &mut self.current] {
             Arc::make_mut(values).texts.insert(name.to_owned(), value.to_owned());
+        }
+    }
+
+    /// Updates `is_superuser` after a change of the session authorization or the role. `is_superuser` gives `None` to
+    /// keep the value.
+    pub fn follow_role(&mut self, is_superuser: impl Fn(&View) -> Option<bool>) {
+        for values in [&mut self.pending, &mut self.current] {
+            let new = is_superuser(&View(values.clone())).map(on_off);
+            if let Some(new) = new.filter(|new| values.get("is_superuser").as_deref() != Some(new)) {
+                Arc::make_mut(values).texts.insert("is_superuser".to_owned(), new.to_owned());
+            }
         }
     }
 

@@ -266,7 +266,14 @@ impl Session {
         let now = self.settings.view();
         let is_other =
             now.role().is_some_and(|new| role.role() != Some(new)) || now.authorization() != role.authorization();
-        if is_other { self.rights().map(drop).inspect_err(|_| self.settings.restore(&before)) } else { Ok(()) }
+        if is_other {
+            self.rights().map(drop).inspect_err(|_| self.settings.restore(&before))?;
+        }
+        if [&role, &now].iter().any(|view| view.role().or(view.authorization()).is_some()) {
+            let (identity, database) = (&self.identity, &*self.database);
+            self.settings.follow_role(|view| Some(identity.current_rights(database, view).ok()?.is_superuser));
+        }
+        Ok(())
     }
 
     fn change_modes_in_time(&mut self, change: impl FnOnce(&mut Settings) -> Result<(), Error>) -> Result<(), Error> {

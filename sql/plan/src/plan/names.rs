@@ -117,6 +117,9 @@ impl<'a> Binder<'a> {
         if lookups.found.iter().all(|(known, _)| *known != name.name) {
             lookups.found.push((name.name.clone(), found.map(Resolved::oid)));
         }
+        if let Some((schema, _)) = self.variables.and(found).and_then(|it| relation_name(self.catalog, it.oid())) {
+            self.found_on_path(name.position, schema);
+        }
         Ok(found)
     }
 

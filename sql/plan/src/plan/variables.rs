@@ -45,6 +45,12 @@ pub trait Variables: Sync {
     fn relation(&self, _name: &str) -> Option<NamedRelation> {
         None
     }
+    /// Whether the statement names every user-defined object with its schema, as in an SQL-standard body.
+    fn has_qualified_names(&self) -> bool {
+        false
+    }
+    /// Reports that the search path led to `schema` for the unqualified name at this position.
+    fn found_on_path(&self, _position: Option<u32>, _schema: &str) {}
 }
 
 /// Rows that statements can read by name, such as a trigger's transition table.
@@ -143,7 +149,19 @@ fn is_select_list(plan: &SelectPlan) -> bool {
 
 impl<'a> Binder<'a> {
     pub(super) fn visible_variables(&self) -> Option<&'a dyn Variables> {
-        self.variables.filter(|_| !self.binds_stored_text)
+        self.variables.filter(|_| !self.binds_stored_text && self.views.pinned.is_none())
+    }
+
+    /// Whether the search path must not affect the names of types and functions.
+    pub(super) fn has_qualified_names(&self) -> bool {
+        self.binds_stored_text || self.visible_variables().is_some_and(Variables::has_qualified_names)
+    }
+
+    /// Tells the routine that the statement is in where an unqualified name was found.
+    pub(super) fn found_on_path(&self, position: Option<u32>, schema: &str) {
+        if let Some(variables) = self.visible_variables() {
+            variables.found_on_path(position, schema);
+        }
     }
 
     pub(super) fn nested_plan(&mut self, body: &Body, scope: RoutineScope<'_>) -> Result<NestedPlan, Error> {

@@ -11,10 +11,12 @@ use super::expression::Expr;
 use super::level::Relation;
 use super::recursion::RecursiveUnion;
 use super::relational::{Node, SetKind};
+use super::search_cycle::{UNEXPANDED, carrying_step};
 use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
+use crate::parse::cte_clauses::SearchAndCycle;
 use crate::parse::{TableName, fold, is_modifying};
 use crate::types::Type;
 
@@ -38,7 +40,14 @@ impl Binder<'_> {
         let (begin, is_top_level) = (self.with.len(), std::mem::take(&mut self.is_top_level));
         let order = self.cte_order(with)?;
         for (n, table) in order.iter().map(|index| &with.cte_tables[*index]).enumerate() {
+            if SearchAndCycle::of(table).is_some() {
+                continue;
+            }
+            let clauses = with.cte_tables.get(order[n] + 1).and_then(SearchAndCycle::of);
             let name = fold(&table.alias.name);
+            if clauses.is_some() && !(with.recursive && super::recursion::refers_to(&table.query, &name)) {
+                return Err(Error::syntax("WITH query is not recursive").located(self.place_of(&table.alias.name)));
+            }
             if self.with[begin..].iter().any(|other| other.name == name) {
                 let message = format!("WITH query name \"{name}\" specified more than once");
                 let error = Error::new(SqlState::DUPLICATE_ALIAS, message);
@@ -57,7 +66,7 @@ impl Binder<'_> {
                 Some(union) => {
                     let visible = self.with.len();
                     union.with.map_or(Ok(()), |inner| self.bind_with(inner, None))?;
-                    let recursive = self.recursive(&name, table, &union, query)?;
+                    let recursive = self.recursive(&name, table, &union, clauses.as_ref(), query)?;
                     self.with.truncate(visible);
                     recursive
                 }
@@ -142,25 +151,30 @@ impl Binder<'_> {
         name: &str,
         table: &ast::Cte,
         union: &RecursiveUnion<'_>,
+        clauses: Option<&SearchAndCycle>,
         around: Option<&ast::Query>,
     ) -> Result<WithQuery, Error> {
         let all = is_all(union.quantifier)?;
-        let first = self.arm(union.first)?;
-        let columns = self.with_columns(name, &table.alias, &first.columns)?;
+        let carrying = clauses.map(|clauses| carrying_step(clauses, name, union)).transpose()?;
+        let mut first = self.arm(union.first)?;
+        let mut columns = self.with_columns(name, &table.alias, &first.columns)?;
+        if let Some(clauses) = clauses {
+            first = self.first_with_added(clauses, first, &mut columns)?;
+        }
         let types: Vec<Type> = columns.iter().map(|column| column.ty.clone()).collect();
         self.recursions += 1;
         let id = self.recursions;
         let work = SelectPlan::of_node(Node::Work { id, types: types.clone() }, columns.clone().into());
         self.with.push(WithQuery {
             name: name.to_owned(),
-            columns: columns.clone(),
+            columns: Self::work_columns(clauses, &columns),
             plan: work,
             levels: self.outer.len(),
             position: self.place_of(&table.alias.name),
             part: None,
         });
         let earlier = self.prerequisites.len();
-        let step = self.arm(union.step);
+        let step = self.arm(carrying.as_ref().unwrap_or(union.step));
         self.with.pop();
         let step = step?;
         if self.prerequisites[earlier..].iter().any(reads_work_table) {
@@ -183,7 +197,11 @@ impl Binder<'_> {
                     .with_hint("Cast the output of the non-recursive term to the correct type."));
             }
         }
-        let step = self.converted(step, &types, &[])?;
+        let mut step = self.converted(step, &types, &[])?;
+        if let Some(clauses) = clauses {
+            let carried = SelectPlan::of_node(step, columns.clone().into());
+            step = self.step_with_added(clauses, carried, &columns)?.into_node();
+        }
         let node = Node::Recursive { id, first: Box::new(first.into_node()), step: Box::new(step), all };
         let mut plan = SelectPlan::of_node(node, columns.clone().into());
         // It names itself once.
@@ -200,6 +218,30 @@ impl Binder<'_> {
         })
     }
 
+    /// Makes a CTE look as it does to its recursive term. Returns the CTEs as they were.
+    pub(super) fn hide_added_columns(&mut self, name: &str, clauses: &SearchAndCycle) -> Vec<WithQuery> {
+        let before = self.with.clone();
+        if let Some(query) = self.with.iter_mut().rfind(|query| query.name == name) {
+            query.columns = Self::work_columns(Some(clauses), &query.columns);
+        }
+        before
+    }
+
+    /// Binds while `name` stands for `plan`.
+    pub(super) fn with_named_plan<T>(
+        &mut self,
+        name: &str,
+        plan: SelectPlan,
+        columns: &[Column],
+        bind: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let (name, columns, levels) = (name.to_owned(), columns.to_vec(), self.outer.len());
+        self.with.push(WithQuery { name, columns, plan, levels, position: None, part: None });
+        let bound = bind(self);
+        self.with.pop();
+        bound
+    }
+
     /// The source and relation that a name of WITH stands for.
     pub(super) fn with_source(
         &mut self,
@@ -213,7 +255,11 @@ impl Binder<'_> {
             let message = format!("WITH query \"{}\" does not have a RETURNING clause", query.name);
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).located(name.position));
         }
-        let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), &query.columns);
+        let mut relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), &query.columns);
+        for (column, _) in relation.columns.iter_mut().zip(&query.columns).filter(|(_, it)| it.column_no == UNEXPANDED)
+        {
+            column.number = UNEXPANDED;
+        }
         let mut source = query.plan.clone().into_source();
         if let Source::Relational(node) = &mut source
             && self.outer.len() > query.levels
