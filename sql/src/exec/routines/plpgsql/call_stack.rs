@@ -1,0 +1,121 @@
+//! The place that each running routine has reached, for CONTEXT lines and PG_CONTEXT.
+//!
+//! The future of a routine is polled inside the poll of its caller. So the callers of the running routine are exactly
+//! those whose polls are in progress on this thread.
+
+use std::cell::RefCell;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use futures::future::BoxFuture;
+
+use super::super::on_growing_stack;
+use super::compile::Compiled;
+use crate::board::locked;
+use crate::error::Error;
+
+thread_local! {
+    static CALLS: RefCell<Vec<Arc<Location>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A place in a body.
+#[derive(Clone, Default)]
+pub(super) struct Place {
+    /// Zero outside the statements.
+    line: u32,
+    /// The name of the statement, if any.
+    statement: &'static str,
+    /// Otherwise a phrase such as "during function exit".
+    phase: &'static str,
+    /// The SQL statement that is running.
+    sql: Option<Arc<str>>,
+}
+
+/// A running routine and its place. An error leaves the place where it arose.
+pub(super) struct Location {
+    compiled: Arc<Compiled>,
+    place: Mutex<Place>,
+}
+
+/// Removes a routine from the stack when its poll ends.
+struct Polling;
+
+impl Drop for Polling {
+    fn drop(&mut self) {
+        CALLS.with_borrow_mut(Vec::pop);
+    }
+}
+
+impl Location {
+    pub(super) fn new(compiled: Arc<Compiled>) -> Arc<Location> {
+        let place = Mutex::new(Place { phase: "during function entry", ..Place::default() });
+        Arc::new(Location { compiled, place })
+    }
+
+    pub(super) fn compiled(&self) -> &Compiled {
+        &self.compiled
+    }
+
+    pub(super) fn place(&self) -> Place {
+        locked(&self.place).clone()
+    }
+
+    pub(super) fn set(&self, place: Place) {
+        *locked(&self.place) = place;
+    }
+
+    pub(super) fn set_statement(&self, line: u32, statement: &'static str) {
+        self.set(Place { line, statement, ..Place::default() });
+    }
+
+    pub(super) fn set_initialization(&self, line: u32) {
+        self.set(Place { line, phase: "during statement block local variable initialization", ..Place::default() });
+    }
+
+    pub(super) fn set_phase(&self, phase: &'static str) {
+        self.set(Place { phase, ..Place::default() });
+    }
+
+    pub(super) fn set_sql(&self, sql: Option<&Arc<str>>) {
+        locked(&self.place).sql = sql.cloned();
+    }
+
+    fn context_line(&self) -> String {
+        let Place { line, statement, phase, .. } = self.place();
+        let mut words = vec![format!("PL/pgSQL function {}", self.compiled.name)];
+        words.extend((line > 0).then(|| format!("line {line}")));
+        words.extend((!statement.is_empty()).then(|| format!("at {statement}")));
+        words.extend((!phase.is_empty()).then(|| phase.to_owned()));
+        words.join(" ")
+    }
+
+    /// Runs the routine on the call stack, and adds its CONTEXT line to an error.
+    pub(super) async fn traced<'a, T: 'a>(
+        self: &Arc<Self>,
+        routine: BoxFuture<'a, Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut routine = pin!(on_growing_stack(routine));
+        let result = std::future::poll_fn(|context| {
+            CALLS.with_borrow_mut(|calls| calls.push(self.clone()));
+            let _polling = Polling;
+            routine.as_mut().poll(context)
+        });
+        result.await.map_err(|error| error.with_context(self.context_line()))
+    }
+}
+
+pub(super) fn statement_line(sql: &str) -> String {
+    format!("SQL statement \"{sql}\"")
+}
+
+/// The CONTEXT lines of the running routine and its callers.
+pub(super) fn call_stack() -> String {
+    let mut lines = Vec::new();
+    CALLS.with_borrow(|calls| {
+        for (depth, call) in calls.iter().rev().enumerate() {
+            lines.extend(call.place().sql.filter(|_| depth > 0).map(|sql| statement_line(&sql)));
+            lines.push(call.context_line());
+        }
+    });
+    lines.join("\n")
+}

@@ -1,0 +1,379 @@
+//! Embedded and dynamic SQL: expressions, statements with INTO, EXECUTE and CALL.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
+
+use super::super::{Executed, NestedRows, NestedStatement};
+use super::Interpreter;
+use super::call_stack::statement_line;
+use super::compile::{Declared, is_transaction_command, refuse_statement};
+use super::convert::text_of;
+use super::variables::{Numbered, field_of, scope_of};
+use crate::board::locked;
+use crate::catalog::Routine;
+use crate::context::EvalContext as _;
+use crate::error::{Error, SqlState};
+use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
+use crate::parse::{Statement, fold, parse_in};
+use crate::plan::Plan;
+use crate::plan::variables::Variables;
+use crate::types::Type;
+use crate::value::Value;
+
+const NO_DATA_FOUND: SqlState = SqlState::new("P0002");
+const TOO_MANY_ROWS: SqlState = SqlState::new("P0003");
+const ONE_ROW_HINT: &str = "Make sure the query returns a single row, or use LIMIT 1.";
+
+/// Says in which statement an error arose: by its position if it has one, or else by a line of context.
+pub(super) fn in_statement(error: Error, text: &str) -> Error {
+    if error.position.is_some() { error.within_query(text, 0) } else { error.with_context(statement_line(text)) }
+}
+
+/// The same for an expression. As in PostgreSQL, one without a query gets no line for errors of its evaluation.
+fn in_expression(error: Error, sql: &Sql) -> Error {
+    let is_of_planning = error.context.is_none() && matches!(error.code.class(), "42" | "55");
+    let has_query = || sql.text.split(|c: char| !c.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("select"));
+    if error.position.is_some() {
+        error.within_query(&sql.text, sql.prefix)
+    } else if is_of_planning || has_query() {
+        error.with_context(format!("SQL expression \"{}\"", sql.text))
+    } else {
+        error
+    }
+}
+
+/// The text of EXECUTE with its statements, and the values of USING.
+pub(super) struct Dynamic {
+    pub text: Arc<str>,
+    pub statements: Vec<NestedStatement>,
+    pub using: Vec<(Value, Type)>,
+}
+
+impl Dynamic {
+    pub(super) fn only_statement(&self) -> Result<&NestedStatement, Error> {
+        match &self.statements[..] {
+            [only] => Ok(only),
+            _ => Err(Error::new(SqlState::new("42P11"), "cannot open multi-query plan as cursor")),
+        }
+    }
+}
+
+/// Notes which variables and fields a plan reads.
+#[derive(Default)]
+struct ReadVariables(Mutex<BTreeSet<(Slot, Option<usize>)>>);
+
+impl Variables for ReadVariables {
+    fn resolve(&self, _: &[String]) -> Option<(usize, usize)> {
+        None
+    }
+
+    fn ty(&self, _: usize) -> Type {
+        Type::Unknown
+    }
+
+    fn value(&self, slot: usize) -> Value {
+        locked(&self.0).insert((slot, None));
+        Value::Null
+    }
+
+    fn field(&self, slot: usize, ordinal: usize) -> Value {
+        locked(&self.0).insert((slot, Some(ordinal)));
+        Value::Null
+    }
+}
+
+fn changes_rows(command: &str) -> bool {
+    matches!(command, "INSERT" | "UPDATE" | "DELETE" | "MERGE")
+}
+
+fn no_data_to_return() -> Error {
+    Error::syntax("INTO used with a command that cannot return data")
+}
+
+/// The error of INTO for a number of rows, if any.
+fn wrong_row_count(count: u64, is_strict: bool, needs_single: bool) -> Option<Error> {
+    match count {
+        0 if is_strict => Some(Error::new(NO_DATA_FOUND, "query returned no rows")),
+        2.. if needs_single => Some(Error::new(TOO_MANY_ROWS, "query returned more than one row")),
+        _ => None,
+    }
+}
+
+/// The parts of the name that an argument consists of.
+fn name_in(argument: &ast::Expr) -> Option<Vec<String>> {
+    match argument {
+        ast::Expr::Identifier(name) => Some(vec![fold(name)]),
+        ast::Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => Some(vec![number.clone()]),
+        ast::Expr::Nested(inner) => name_in(inner),
+        _ => None,
+    }
+}
+
+/// The argument of CALL for a parameter.
+fn argument_for<'a>(call: &'a ast::Function, ordinal: usize, parameter: Option<&str>) -> Option<&'a ast::Expr> {
+    let FunctionArguments::List(list) = &call.args else { return None };
+    list.args.iter().enumerate().find_map(|(at, argument)| {
+        let (name, value) = match argument {
+            FunctionArg::Unnamed(value) => (None, value),
+            FunctionArg::Named { name, arg, .. } => (Some(fold(name)), arg),
+            FunctionArg::ExprNamed { name, arg, .. } => (name_in(name)?.pop(), arg),
+        };
+        let is_meant = name.map_or(at == ordinal, |name| Some(name.as_str()) == parameter);
+        if let (true, FunctionArgExpr::Expr(value)) = (is_meant, value) { Some(value) } else { None }
+    })
+}
+
+impl Interpreter<'_, '_> {
+    pub(super) async fn evaluate(&mut self, id: SqlId) -> Result<(Value, Type), Error> {
+        let compiled = self.compiled;
+        let sql = &compiled.program.sql[id];
+        if let Some(slot) = sql.variable {
+            return Ok((self.state.values[slot].clone(), self.state.ty(compiled, slot).clone()));
+        }
+        let visible = self.state.visible(compiled, id);
+        let result = self.invocation.evaluate(&compiled.embedded[id].statement, scope_of(&visible)).await;
+        result.map_err(|error| in_expression(error, sql))
+    }
+
+    async fn evaluate_as(&mut self, id: SqlId, to: Type) -> Result<Value, Error> {
+        let (value, ty) = self.evaluate(id).await?;
+        self.convert(value, &ty, &Declared::plain(to)).await
+    }
+
+    /// Whether a condition is true.
+    pub(super) async fn holds(&mut self, id: SqlId) -> Result<bool, Error> {
+        self.evaluate_as(id, Type::Bool).await?.is_true()
+    }
+
+    pub(super) async fn integer(&mut self, id: SqlId) -> Result<Option<i32>, Error> {
+        Ok(if let Value::Int32(number) = self.evaluate_as(id, Type::Int32).await? { Some(number) } else { None })
+    }
+
+    /// The output form of an expression's value.
+    pub(super) async fn text(&mut self, id: SqlId) -> Result<Option<String>, Error> {
+        let (value, ty) = self.evaluate(id).await?;
+        (!value.is_null()).then(|| text_of(&value, &ty, self.invocation.context())).transpose()
+    }
+
+    async fn run_embedded(&mut self, id: SqlId, limit: Option<usize>) -> Result<Executed, Error> {
+        let (embedded, visible) = (&self.compiled.embedded[id], self.state.visible(self.compiled, id));
+        self.location.set_sql(Some(&embedded.text));
+        let result = self.invocation.execute(&embedded.statement, scope_of(&visible), limit).await;
+        self.location.set_sql(None);
+        let executed = result.map_err(|error| in_statement(error, &embedded.text))?;
+        self.row_count = executed.count;
+        Ok(executed)
+    }
+
+    pub(super) async fn perform(&mut self, id: SqlId) -> Result<(), Error> {
+        let count = self.run_embedded(id, Some(0)).await?.count;
+        self.set_found(count > 0);
+        Ok(())
+    }
+
+    pub(super) async fn sql_statement(&mut self, id: SqlId, into: Option<&IntoClause>) -> Result<(), Error> {
+        let extra_check = into.filter(|into| !into.strict).and_then(|_| self.extra_check("too_many_rows"));
+        let limit = into.map_or(0, |into| if into.strict || extra_check.is_some() { 2 } else { 1 });
+        let Executed { rows, columns, count, command, plan } = self.run_embedded(id, Some(limit)).await?;
+        if command == "SELECT" && columns.is_some() || changes_rows(command) {
+            self.set_found(count > 0);
+        }
+        let (into, columns) = match (into, columns) {
+            (Some(into), Some(columns)) => (into, columns),
+            (Some(_), None) => return Err(no_data_to_return()),
+            (None, None) => return Ok(()),
+            (None, Some(_)) => {
+                let mut error = Error::syntax("query has no destination for result data");
+                let hint = "If you want to discard the results of a SELECT, use PERFORM instead.";
+                error.hint = (command == "SELECT").then(|| hint.to_owned());
+                return Err(error);
+            }
+        };
+        let needs_single = into.strict || changes_rows(command);
+        if let Some(mut error) = wrong_row_count(count, into.strict, needs_single || extra_check.is_some()) {
+            error.hint = (count > 0).then(|| ONE_ROW_HINT.to_owned());
+            error.detail = self.strict_parameters(self.read_variables(&plan))?;
+            self.report(extra_check.filter(|_| !needs_single).unwrap_or("ERROR"), error)?;
+        }
+        self.assign_row(&into.targets, rows.into_iter().next(), &columns).await
+    }
+
+    /// The names and values of the variables that a plan reads.
+    fn read_variables(&self, plan: &Plan) -> Vec<(String, Value, Type)> {
+        let read = ReadVariables::default();
+        if let Some(nested) = &plan.nested {
+            nested.parameters(&read);
+        }
+        let describe = |(slot, ordinal): (Slot, Option<usize>)| {
+            let name = &self.compiled.program.variables[slot].name;
+            let (value, ty) = (&self.state.values[slot], self.state.ty(self.compiled, slot));
+            match ordinal.and_then(|ordinal| Some((ordinal, ty.fields()?.get(ordinal)?))) {
+                Some((at, field)) => (format!("{name}.{}", field.name), field_of(value, at), field.ty.clone()),
+                None => (name.clone(), value.clone(), ty.clone()),
+            }
+        };
+        std::mem::take(&mut *locked(&read.0)).into_iter().map(describe).collect()
+    }
+
+    /// The detail that `print_strict_params` adds to an error of INTO.
+    fn strict_parameters(&self, parameters: Vec<(String, Value, Type)>) -> Result<Option<String>, Error> {
+        if !self.compiled.print_strict_params || parameters.is_empty() {
+            return Ok(None);
+        }
+        let mut items = Vec::new();
+        for (name, value, ty) in parameters {
+            items.push(match value {
+                Value::Null => format!("{name} = NULL"),
+                _ => format!("{name} = '{}'", text_of(&value, &ty, self.invocation.context())?.replace('\'', "''")),
+            });
+        }
+        Ok(Some(format!("parameters: {}", items.join(", "))))
+    }
+
+    pub(super) async fn dynamic(&mut self, text: SqlId, using: &[SqlId]) -> Result<Dynamic, Error> {
+        let Some(text) = self.text(text).await? else {
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null"));
+        };
+        let mut values = Vec::with_capacity(using.len());
+        for id in using {
+            let (value, ty) = self.evaluate(*id).await?;
+            let ty = if let Value::Record(record) = &value { record.ty().clone() } else { ty };
+            values.push((value, ty));
+        }
+        let parsed = parse_in(&text, Some(self.invocation.context().database()));
+        let parsed = parsed.map_err(|error| in_statement(error, &text))?;
+        for statement in parsed.iter().map(|parsed| &*parsed.statement) {
+            let refusal = |what| {
+                Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("EXECUTE of {what} is not implemented"))
+            };
+            if is_transaction_command(statement) {
+                return Err(refusal("transaction commands"));
+            }
+            if matches!(statement, Statement::Ddl(ddl) if ddl.tag == "SELECT INTO") {
+                return Err(refusal("SELECT ... INTO")
+                    .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
+            }
+            refuse_statement(statement)?;
+        }
+        Ok(Dynamic { text: text.into(), statements: parsed.into_iter().map(NestedStatement::new).collect(), using: values })
+    }
+
+    /// Runs `statements`, which are among those of `dynamic`. Returns the result of the last, cut to `limit` rows.
+    pub(super) async fn run_dynamic(
+        &mut self,
+        dynamic: &Dynamic,
+        statements: &[NestedStatement],
+        limit: Option<usize>,
+    ) -> Result<Option<Executed>, Error> {
+        let variables = Numbered { values: &dynamic.using, relations: &self.state.relations };
+        let mut last = None;
+        self.location.set_sql(Some(&dynamic.text));
+        for (number, statement) in (1..).zip(statements) {
+            let limit = if number == statements.len() { limit } else { Some(0) };
+            let result = self.invocation.execute(statement, scope_of(&variables), limit).await;
+            last = Some(result.map_err(|error| in_statement(error, &dynamic.text))?);
+        }
+        self.location.set_sql(None);
+        Ok(last)
+    }
+
+    pub(super) async fn execute(&mut self, text: SqlId, into: Option<&IntoClause>, using: &[SqlId]) -> Result<(), Error> {
+        let dynamic = self.dynamic(text, using).await?;
+        let last = self.run_dynamic(&dynamic, &dynamic.statements, into.is_none().then_some(0)).await?;
+        self.row_count = last.as_ref().map_or(0, |last| last.count);
+        let Some(into) = into else { return Ok(()) };
+        let Some(Executed { rows, columns: Some(columns), .. }) = last else { return Err(no_data_to_return()) };
+        if let Some(mut error) = wrong_row_count(rows.len() as u64, into.strict, into.strict) {
+            let numbered = (1..).zip(dynamic.using).map(|(number, (value, ty))| (format!("${number}"), value, ty));
+            error.detail = self.strict_parameters(numbered.collect())?;
+            return Err(error);
+        }
+        self.assign_row(&into.targets, rows.into_iter().next(), &columns).await
+    }
+
+    /// Starts a query whose rows are read one at a time.
+    pub(super) async fn open_query(&mut self, query: &Query) -> Result<NestedRows, Error> {
+        match query {
+            Query::Static(id) => {
+                let (embedded, visible) = (&self.compiled.embedded[*id], self.state.visible(self.compiled, *id));
+                let result = self.invocation.open(&embedded.statement, scope_of(&visible)).await;
+                result.map_err(|error| error.within_query(&embedded.text, 0))
+            }
+            Query::Dynamic { text, using } => {
+                let dynamic = self.dynamic(*text, using).await?;
+                let variables = Numbered { values: &dynamic.using, relations: &self.state.relations };
+                let result = self.invocation.open(dynamic.only_statement()?, scope_of(&variables)).await;
+                result.map_err(|error| error.within_query(&dynamic.text, 0))
+            }
+        }
+    }
+
+    /// Runs the query of RETURN QUERY. The error of a statement without rows is left to the caller.
+    pub(super) async fn run_query(&mut self, query: &Query) -> Result<Option<Executed>, Error> {
+        match query {
+            Query::Static(id) => self.run_embedded(*id, None).await.map(Some),
+            Query::Dynamic { text, using } => {
+                let dynamic = self.dynamic(*text, using).await?;
+                self.run_dynamic(&dynamic, std::slice::from_ref(dynamic.only_statement()?), None).await
+            }
+        }
+    }
+
+    /// CALL or DO. The values of output parameters go to the variables that are their arguments.
+    pub(super) async fn call(&mut self, id: SqlId) -> Result<(), Error> {
+        let compiled = self.compiled;
+        let (embedded, mut targets) = (&compiled.embedded[id], Vec::new());
+        if let Statement::Call(call) = &*embedded.statement.parsed.statement {
+            let visible = self.state.visible(compiled, id);
+            let plan = self.invocation.plan(&embedded.statement, scope_of(&visible)).await;
+            if let Some((procedure, _)) = &plan.map_err(|error| in_statement(error, &embedded.text))?.call {
+                targets = self.output_targets(call, &procedure.routine, &visible)?;
+            }
+        }
+        let row_count = self.row_count;
+        let Executed { rows, columns, .. } = self.run_embedded(id, None).await?;
+        self.row_count = row_count;
+        match columns.filter(|_| !targets.is_empty()) {
+            Some(columns) => {
+                for ((target, value), column) in targets.iter().zip(rows.into_iter().flatten()).zip(columns.iter()) {
+                    self.assign_target(target, value, &column.ty).await?;
+                }
+                Ok(())
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn output_targets(
+        &self,
+        call: &ast::Function,
+        procedure: &Routine,
+        visible: &dyn Variables,
+    ) -> Result<Vec<Target>, Error> {
+        let mut targets = Vec::new();
+        for (ordinal, parameter) in procedure.parameters.iter().enumerate().filter(|(_, it)| it.mode.is_output()) {
+            let parts = argument_for(call, ordinal, parameter.name.as_deref()).and_then(name_in).unwrap_or_default();
+            let Some((slot, used)) = visible.resolve(&parts) else {
+                let name = parameter.name.as_ref().map_or_else(|| (ordinal + 1).to_string(), |it| format!("\"{it}\""));
+                return Err(Error::syntax(format!(
+                    "procedure parameter {name} is an output parameter but corresponding argument is not writable"
+                )));
+            };
+            self.require_assignable(slot)?;
+            targets.push(Target { slot, field: parts.get(used).cloned() });
+        }
+        Ok(targets)
+    }
+
+    pub(super) fn require_assignable(&self, slot: Slot) -> Result<(), Error> {
+        let variable = &self.compiled.program.variables[slot];
+        if variable.constant {
+            let message = format!("variable \"{}\" is declared CONSTANT", variable.name);
+            return Err(Error::new(SqlState::new("22005"), message));
+        }
+        Ok(())
+    }
+}
