@@ -40,7 +40,8 @@ impl Step {
     /// Whether it sets or appends one element of a list, which only a lack of memory can prevent.
     fn cannot_fail(&self, whole: &Value) -> bool {
         let (Step::Element(subscripts), Value::Array(array)) = (self, whole) else { return false };
-        let is_near = |subscript| usize::try_from(subscript).is_ok_and(|at| (1..=array.values().len() + 1).contains(&at));
+        let is_near =
+            |subscript| usize::try_from(subscript).is_ok_and(|at| (1..=array.values().len() + 1).contains(&at));
         array.is_plain() && matches!(subscripts[..], [subscript] if is_near(subscript))
     }
 

@@ -269,11 +269,14 @@ pub(super) fn is_transaction_command(statement: &Statement) -> bool {
     matches!(statement, Begin(..) | Commit { .. } | Rollback { .. } | Savepoint(_) | Release(_) | RollbackTo(_))
 }
 
-/// 0A000 for the statements that need the client or control the transaction.
+/// 0A000 for the statements that need the client or its session, or control the transaction.
 pub(super) fn refuse_statement(statement: &Statement) -> Result<(), Error> {
     let message = match statement {
         Statement::Copy(_) => "cannot COPY to/from client in PL/pgSQL",
         _ if is_transaction_command(statement) => "unsupported transaction command in PL/pgSQL",
+        Statement::SetTransaction { .. } => "SET TRANSACTION is not supported in PL/pgSQL",
+        Statement::Discard(_) => "DISCARD and CLOSE ALL are not supported in PL/pgSQL",
+        Statement::Prepare { .. } | Statement::Deallocate(_) => "prepared statements are not supported in PL/pgSQL",
         _ => return Ok(()),
     };
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))

@@ -18,7 +18,10 @@ const ITERATIONS_PER_YIELD: u32 = 1024;
 pub(super) enum Flow {
     Next,
     /// EXIT or CONTINUE, with the number of blocks and loops that are still to be left before its target.
-    Exit { is_continue: bool, levels: usize },
+    Exit {
+        is_continue: bool,
+        levels: usize,
+    },
     Return,
 }
 
@@ -195,7 +198,9 @@ impl Interpreter<'_, '_> {
             LoopKind::Cursor { record, cursor, arguments } => {
                 Box::pin(self.cursor_loop(*record, *cursor, arguments, body)).await?
             }
-            LoopKind::Array { targets, slice, array } => self.array_loop(targets, *slice as usize, *array, body).await?,
+            LoopKind::Array { targets, slice, array } => {
+                self.array_loop(targets, *slice as usize, *array, body).await?
+            }
         };
         self.set_found(found);
         Ok(flow)
@@ -225,7 +230,8 @@ impl Interpreter<'_, '_> {
         let mut values = [1; 3];
         for (at, name) in ["lower bound", "upper bound", "BY value"].into_iter().enumerate() {
             if let Some(id) = bounds[at] {
-                let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{name} of FOR loop cannot be null"));
+                let null =
+                    || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{name} of FOR loop cannot be null"));
                 values[at] = self.integer(id).await?.ok_or_else(null)?;
             }
         }
@@ -245,7 +251,12 @@ impl Interpreter<'_, '_> {
         Ok((Flow::Next, found))
     }
 
-    async fn query_loop(&mut self, targets: &[Target], query: &Query, body: LoopBody<'_>) -> Result<(Flow, bool), Error> {
+    async fn query_loop(
+        &mut self,
+        targets: &[Target],
+        query: &Query,
+        body: LoopBody<'_>,
+    ) -> Result<(Flow, bool), Error> {
         let mut rows = self.open_query(query).await?;
         let (columns, mut found) = (rows.columns().clone(), false);
         while let Some(row) = self.invocation.next_row(&mut rows).await? {

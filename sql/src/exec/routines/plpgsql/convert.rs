@@ -74,7 +74,9 @@ impl Interpreter<'_, '_> {
                     self.convert_row(record.values().to_vec(), &types, &to.ty).await?
                 }
                 _ if to.ty == Type::RECORD => return Err(non_composite("record")),
-                _ if to.ty.element().unwrap_or(&to.ty).is_record() => return self.convert_by_plan(value, from, to).await,
+                _ if to.ty.element().unwrap_or(&to.ty).is_record() => {
+                    return self.convert_by_plan(value, from, to).await;
+                }
                 _ => convert_scalar(value, from, &to.ty, self.invocation.context())?,
             };
             if to.domain.is_some() { self.convert_by_plan(value, &to.ty, to).await } else { Ok(value) }

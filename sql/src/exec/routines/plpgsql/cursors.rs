@@ -30,16 +30,14 @@ impl Interpreter<'_, '_> {
         if given.is_none() {
             self.require_assignable(cursor)?;
         }
-        let in_query = |error: Error, text: &str| match error.code {
-            SqlState::DUPLICATE_CURSOR if error.context.is_none() => {
-                Error::new(error.code, format!("cursor \"{}\" already in use", given.as_deref().unwrap_or_default()))
-            }
-            _ => in_statement(error, text),
+        let in_query = |error: Error, text: &str| {
+            if error.code == SqlState::DUPLICATE_CURSOR { error } else { in_statement(error, text) }
         };
         let name = match query {
             Query::Static(id) => {
                 let (embedded, visible) = (&self.compiled.embedded[*id], self.state.visible(self.compiled, *id));
-                let opened = self.invocation.open_cursor(given.as_deref(), scroll, &embedded.statement, scope_of(&visible));
+                let opened =
+                    self.invocation.open_cursor(given.as_deref(), scroll, &embedded.statement, scope_of(&visible));
                 opened.await.map_err(|error| in_query(error, &embedded.text))?
             }
             Query::Dynamic { text, using } => {
@@ -78,7 +76,9 @@ impl Interpreter<'_, '_> {
         Ok(match direction {
             Direction::Absolute(_) => CursorMove::Absolute(count),
             Direction::Relative(_) => CursorMove::Relative(count),
-            _ if matches!(direction, Direction::Forward(_)) == (count >= 0) => CursorMove::Forward(count.unsigned_abs()),
+            _ if matches!(direction, Direction::Forward(_)) == (count >= 0) => {
+                CursorMove::Forward(count.unsigned_abs())
+            }
             _ => CursorMove::Backward(count.unsigned_abs()),
         })
     }

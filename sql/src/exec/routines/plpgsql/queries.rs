@@ -106,7 +106,9 @@ fn name_in(argument: &ast::Expr) -> Option<Vec<String>> {
     match argument {
         ast::Expr::Identifier(name) => Some(vec![fold(name)]),
         ast::Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => Some(vec![number.clone()]),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => {
+            Some(vec![number.clone()])
+        }
         ast::Expr::Nested(inner) => name_in(inner),
         _ => None,
     }
@@ -246,9 +248,8 @@ impl Interpreter<'_, '_> {
         let parsed = parse_in(&text, Some(self.invocation.context().database()));
         let parsed = parsed.map_err(|error| in_statement(error, &text))?;
         for statement in parsed.iter().map(|parsed| &*parsed.statement) {
-            let refusal = |what| {
-                Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("EXECUTE of {what} is not implemented"))
-            };
+            let refusal =
+                |what| Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("EXECUTE of {what} is not implemented"));
             if is_transaction_command(statement) {
                 return Err(refusal("transaction commands"));
             }
@@ -258,7 +259,11 @@ impl Interpreter<'_, '_> {
             }
             refuse_statement(statement)?;
         }
-        Ok(Dynamic { text: text.into(), statements: parsed.into_iter().map(NestedStatement::new).collect(), using: values })
+        Ok(Dynamic {
+            text: text.into(),
+            statements: parsed.into_iter().map(NestedStatement::new).collect(),
+            using: values,
+        })
     }
 
     /// Runs `statements`, which are among those of `dynamic`. Returns the result of the last, cut to `limit` rows.
@@ -280,7 +285,12 @@ impl Interpreter<'_, '_> {
         Ok(last)
     }
 
-    pub(super) async fn execute(&mut self, text: SqlId, into: Option<&IntoClause>, using: &[SqlId]) -> Result<(), Error> {
+    pub(super) async fn execute(
+        &mut self,
+        text: SqlId,
+        into: Option<&IntoClause>,
+        using: &[SqlId],
+    ) -> Result<(), Error> {
         let dynamic = self.dynamic(text, using).await?;
         let last = self.run_dynamic(&dynamic, &dynamic.statements, into.is_none().then_some(0)).await?;
         self.row_count = last.as_ref().map_or(0, |last| last.count);

@@ -44,7 +44,8 @@ impl Interpreter<'_, '_> {
             Err(error) => error,
         };
         let catches = |handler: &&Handler| handler.conditions.iter().any(|condition| condition.matches(error.code));
-        let Some(handler) = exceptions.handlers.iter().find(catches).filter(|_| self.invocation.may_catch(&error)) else {
+        let Some(handler) = exceptions.handlers.iter().find(catches).filter(|_| self.invocation.may_catch(&error))
+        else {
             return Err(error);
         };
         self.invocation.roll_back(subtransaction, &mut error).await?;
@@ -59,7 +60,10 @@ impl Interpreter<'_, '_> {
     /// The error of `RAISE;`, which keeps the place where it first arose.
     pub(super) fn reraise(&self) -> Error {
         let Some(caught) = self.caught.last() else {
-            return Error::new(NO_ACTIVE_HANDLER, "RAISE without parameters cannot be used outside an exception handler");
+            return Error::new(
+                NO_ACTIVE_HANDLER,
+                "RAISE without parameters cannot be used outside an exception handler",
+            );
         };
         self.location.set(caught.place.clone());
         caught.error.clone()
@@ -165,7 +169,9 @@ impl Interpreter<'_, '_> {
             let (value, ty) = match item {
                 Diagnostic::RowCount => (Value::Int64(self.row_count as i64), Type::Int64),
                 Diagnostic::Context => (Value::text(call_stack()), Type::Text),
-                item => (Value::text(self.caught.last().and_then(|it| it.field(*item)).unwrap_or_default()), Type::Text),
+                item => {
+                    (Value::text(self.caught.last().and_then(|it| it.field(*item)).unwrap_or_default()), Type::Text)
+                }
             };
             self.assign_target(target, value, &ty).await?;
         }

@@ -87,7 +87,10 @@ impl Interpreter<'_, '_> {
         let limit = self.invocation.work_memory();
         if self.rows_memory > limit {
             return Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
-                .with_detail(format!("The rows that function {} returns take more than {limit} bytes.", self.compiled.name))
+                .with_detail(format!(
+                    "The rows that function {} returns take more than {limit} bytes.",
+                    self.compiled.name
+                ))
                 .with_hint("Return fewer rows or columns."));
         }
         self.rows.push(row);
