@@ -106,8 +106,6 @@ pub struct Binder<'a> {
     pub(super) is_top_level: bool,
     /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
     pub(super) returned_xmax: Option<Expr>,
-    /// The routines that are called.
-    pub routines: Vec<Arc<crate::catalog::Routine>>,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
     /// The routines that it calls.
@@ -118,6 +116,7 @@ pub struct Binder<'a> {
     pub(super) used_variables: Vec<UsedVariable>,
     pub(super) used_relations: Vec<UsedRelation>,
     pub(super) names: NameLookups,
+    pub(super) views: super::views::ViewState,
     /// Whether the answer shows what is in the catalog.
     pub shows_catalog: bool,
     /// Relations that FOR UPDATE or FOR SHARE locks so far.
@@ -170,11 +169,11 @@ impl<'a> Binder<'a> {
             returned_xmax: None,
             routines: Vec::new(),
             sequences: Vec::new(),
-            routines: Vec::new(),
             variables: None,
             used_variables: Vec::new(),
             used_relations: Vec::new(),
             names: NameLookups::default(),
+            views: Default::default(),
             shows_catalog: false,
             locking: 0,
             may_wait: false,
@@ -323,6 +322,7 @@ impl<'a> Binder<'a> {
                 found => found,
             };
             let Some(mut found) = found else { continue };
+            found.expr.push_away(0, levels);
             found.expr.push_out(levels);
             return Ok(found);
         }
