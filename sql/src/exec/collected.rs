@@ -37,6 +37,11 @@ impl Collected {
         Ok(self.parts)
     }
 
+    /// For reading them in order. The last rows are not packed.
+    pub(super) fn into_batches(self) -> Batches {
+        Batches { parts: self.parts.into_iter(), last: Some(self.rows) }
+    }
+
     fn pack(&mut self) -> Result<(), Error> {
         // Rows may share one large value, which is packed for each.
         quorate_budget::admit(2 * std::mem::take(&mut self.held))?;
@@ -49,5 +54,26 @@ impl Collected {
 impl Part {
     pub(super) fn rows(&self) -> Result<Vec<Row>, Error> {
         postcard::from_bytes(&self.0).map_err(damaged)
+    }
+}
+
+/// Collected rows that are being read.
+pub(super) struct Batches {
+    parts: std::vec::IntoIter<Part>,
+    last: Option<Vec<Row>>,
+}
+
+impl Batches {
+    pub(super) fn next_batch(&mut self) -> Result<Option<Vec<Row>>, Error> {
+        match self.parts.next() {
+            Some(part) => part.rows().map(Some),
+            None => Ok(self.last.take()),
+        }
+    }
+
+    /// Shows the remaining batches without consuming them.
+    pub(super) fn inspect(&self, mut visit: impl FnMut(&[Row]) -> Result<(), Error>) -> Result<(), Error> {
+        self.parts.as_slice().iter().try_for_each(|part| visit(&part.rows()?))?;
+        visit(self.last.as_deref().unwrap_or_default())
     }
 }

@@ -3,16 +3,18 @@
 use bytes::BytesMut;
 
 use super::row_writer::{KeyCheck, RowWriter};
-use super::{Run, SelectStream, evaluate};
+use super::triggers::Triggers;
+use super::{Run, SelectStream, StatementEnd, evaluate};
 use crate::error::{Error, SqlState};
 use crate::format::copy::{CopyOptions, CopyReader, write_record};
 use crate::format::{decode_text, encode_text};
+use crate::parse::ddl::TriggerEvent;
 use crate::plan::expression::Expr;
 use crate::plan::routine_call::Calls as _;
 use crate::plan::select::SelectPlan;
 use crate::plan::write::CopyInPlan;
 use crate::storage::Transaction;
-use crate::value::Value;
+use crate::value::{Row, Value};
 
 /// COPY FROM under way.
 pub struct CopyInState {
@@ -23,8 +25,9 @@ pub struct CopyInState {
     volatile: Vec<usize>,
     /// Columns whose defaults call routines.
     calling: Vec<usize>,
-    /// Whether a default or a check may run a VOLATILE routine, which must see the earlier rows.
+    /// Whether a default, a check or a trigger may run a VOLATILE routine, which must see the earlier rows.
     has_effects: bool,
+    triggers: Option<Box<Triggers>>,
     rows: u64,
     since_yield: usize,
 }
@@ -44,13 +47,19 @@ impl CopyInState {
         };
         let (calling, plain): (Vec<_>, Vec<_>) =
             (0..plan.defaults.len()).partition(|column| plan.defaults[*column].calls_routine());
+        let triggers = Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context);
+        // A duplicate key must be reported before AFTER triggers fire.
+        let check = if triggers.is_some() { KeyCheck::Statement } else { KeyCheck::Storage };
         Ok(CopyInState {
             reader: CopyReader::new(plan.options.clone()),
-            writer: Box::new(RowWriter::new(plan.target.clone(), KeyCheck::Storage)),
+            writer: Box::new(RowWriter::new(plan.target.clone(), check)),
             defaults: plan.defaults.iter().map(once).collect::<Result<_, _>>()?,
             volatile: plain.into_iter().filter(|column| plan.defaults[*column].is_volatile()).collect(),
             calling,
-            has_effects: plan.target.has_effects() || plan.defaults.iter().any(Expr::has_effects),
+            has_effects: plan.target.has_effects()
+                || plan.defaults.iter().any(Expr::has_effects)
+                || triggers.as_ref().is_some_and(|triggers| triggers.run_between_rows()),
+            triggers,
             rows: 0,
             since_yield: 0,
         })
@@ -67,10 +76,10 @@ impl CopyInState {
         transaction: &mut dyn Transaction,
         data: &[u8],
     ) -> Result<(), Error> {
+        self.begin(run, transaction).await?;
         self.reader.push(data);
         while let Some(mut row) = self.row(plan, run, false)? {
             self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
-            self.rows += 1;
             self.since_yield += 1;
             if self.since_yield >= super::BATCH_ROWS {
                 self.since_yield = 0;
@@ -90,17 +99,27 @@ impl CopyInState {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<u64, Error> {
+        self.begin(run, transaction).await?;
         if let Some(mut row) = self.row(plan, run, true)? {
             self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
-            self.rows += 1;
         }
-        self.writer.finish(&run.context, transaction).await?;
+        let (changed, mut end) = (self.writer.finish_part(&run.context, transaction).await?, StatementEnd::default());
+        end.add_part(changed, self.triggers.take(), run, transaction).await?;
+        end.finish(run, transaction).await?;
         Ok(self.rows)
+    }
+
+    /// Fires the BEFORE STATEMENT triggers on the first call.
+    async fn begin(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        match &mut self.triggers {
+            Some(triggers) => Box::pin(triggers.begin(run, transaction)).await,
+            None => Ok(()),
+        }
     }
 
     async fn write(
         &mut self,
-        row: &mut [Value],
+        row: &mut Row,
         plan: &CopyInPlan,
         run: &Run,
         transaction: &mut dyn Transaction,
@@ -109,10 +128,23 @@ impl CopyInState {
             let default = &plan.defaults[*column..=*column];
             row[*column] = Box::pin(evaluate::values(default, &[], run, transaction)).await?.swap_remove(0);
         }
-        self.writer.change(None, Some(row), &run.context, transaction).await?;
+        if let Some(triggers) = &self.triggers
+            && !Box::pin(triggers.before_row(None, Some(&mut *row), run, transaction)).await?
+        {
+            return Ok(());
+        }
+        if plan.target.table.has_storage() {
+            self.writer.change(None, Some(&mut row[..]), &run.context, transaction).await?;
+        } else {
+            Box::pin(self.writer.complete(row, &run.context, transaction)).await?;
+        }
         if self.has_effects {
             Box::pin(self.writer.write_held(transaction)).await?;
         }
+        if let Some(triggers) = &mut self.triggers {
+            Box::pin(triggers.after_row(None, Some(&row[..]), run, transaction)).await?;
+        }
+        self.rows += 1;
         Ok(())
     }
 

@@ -1,10 +1,14 @@
-//! Deferred constraints: which ones a transaction lets wait, and the doubts that have to be cleared before it commits.
+//! Deferred constraints: which ones a transaction lets wait, and the doubts and trigger events that have to be
+//! cleared before it commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::StatementContext;
+use super::evaluate::execution_in;
 use super::integrity::{Doubt, admit_kept};
-use crate::catalog::Catalog;
+use super::triggers::DeferredEvent;
+use crate::cancel::{check_interrupt, yield_now};
+use crate::catalog::{Catalog, Trigger};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
@@ -18,14 +22,27 @@ struct Modes {
     by_id: BTreeMap<u32, bool>,
 }
 
+impl Modes {
+    fn defers(&self, constraint: u32, timing: Timing) -> bool {
+        let said = self.by_id.get(&constraint).copied().or(self.all);
+        timing != Timing::NotDeferrable && said.unwrap_or(timing == Timing::InitiallyDeferred)
+    }
+}
+
+#[derive(Debug)]
+enum Pending {
+    Doubt(Doubt),
+    Event(DeferredEvent),
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Deferred {
     modes: Modes,
     /// Cleared ones stay, since going back to a savepoint may take back what cleared them.
-    doubts: Vec<Doubt>,
-    /// Values in them.
+    pending: Vec<Pending>,
+    /// The number of its events and of the values in its doubts.
     kept: usize,
-    /// Places in `doubts`: each is either open, or among those that were cleared, in that order.
+    /// Places in `pending`: each is either open, or among those that were cleared, in that order.
     open: BTreeSet<usize>,
     cleared: Vec<usize>,
 }
@@ -33,7 +50,7 @@ pub(crate) struct Deferred {
 /// What a savepoint brings back.
 pub(crate) struct DeferredMark {
     modes: Modes,
-    doubts: usize,
+    pending: usize,
     kept: usize,
     cleared: usize,
 }
@@ -41,22 +58,61 @@ pub(crate) struct DeferredMark {
 impl Deferred {
     pub(super) fn defers(&self, doubt: &Doubt, catalog: &Catalog) -> bool {
         let timing = doubt.constraint(catalog).map(|(_, constraint)| constraint.timing()).unwrap_or_default();
-        let said = self.modes.by_id.get(&doubt.constraint).copied().or(self.modes.all);
-        timing != Timing::NotDeferrable && said.unwrap_or(timing == Timing::InitiallyDeferred)
+        self.modes.defers(doubt.constraint, timing)
+    }
+
+    pub(super) fn defers_trigger(&self, trigger: &Trigger) -> bool {
+        trigger.constraint.is_some_and(|timing| self.modes.defers(trigger.id, timing))
     }
 
     pub(super) fn keep(&mut self, doubt: Doubt) -> Result<(), Error> {
         self.kept += doubt.values.len();
-        self.open.insert(self.doubts.len());
-        self.doubts.push(doubt);
+        self.push(Pending::Doubt(doubt));
         admit_kept(self.kept)
+    }
+
+    pub(super) fn keep_event(&mut self, event: DeferredEvent) -> Result<(), Error> {
+        self.kept += 1;
+        self.push(Pending::Event(event));
+        admit_kept(self.kept)
+    }
+
+    fn push(&mut self, pending: Pending) {
+        self.open.insert(self.pending.len());
+        self.pending.push(pending);
+    }
+
+    fn open_doubts(&self) -> impl Iterator<Item = (usize, &Doubt)> {
+        self.open
+            .iter()
+            .filter_map(|at| if let Pending::Doubt(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+    }
+
+    /// The open events from a place on.
+    fn open_events(&self, from: usize) -> impl Iterator<Item = (usize, &DeferredEvent)> {
+        let places = self.open.range(from..);
+        places.filter_map(|at| if let Pending::Event(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+    }
+
+    /// The ids of the tables with pending trigger events.
+    pub(super) fn tables_with_events(&self) -> BTreeSet<u32> {
+        self.open_events(0).map(|(_, event)| event.table).collect()
+    }
+
+    /// Clears and returns the first event from a place on, among `all` or those that may not wait. It is cleared before
+    /// it fires, because its trigger may run SET CONSTRAINTS.
+    fn take_event(&mut self, from: usize, all: bool) -> Option<(usize, DeferredEvent)> {
+        let due = self.open_events(from).find(|(_, event)| all || !self.modes.defers(event.trigger, event.timing));
+        let (at, event) = due.map(|(at, event)| (at, event.clone()))?;
+        self.clear(vec![at]);
+        Some((at, event))
     }
 
     /// Returns to the state at the start of a transaction. Most transactions never leave it.
     pub(crate) fn reset(&mut self) {
-        let Deferred { modes: Modes { all, by_id }, doubts, kept: _, open: _, cleared: _ } = self;
-        // The other fields describe `doubts`, whose memory a rollback to a savepoint keeps.
-        if all.is_some() || !by_id.is_empty() || doubts.capacity() > 0 {
+        let Deferred { modes: Modes { all, by_id }, pending, kept: _, open: _, cleared: _ } = self;
+        // The other fields describe `pending`, whose memory a rollback to a savepoint keeps.
+        if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
             *self = Deferred::default();
         }
     }
@@ -67,7 +123,7 @@ impl Deferred {
 
     /// Whether a constraint is still to be checked.
     pub(super) fn doubts(&self, constraint: u32) -> bool {
-        self.open.iter().any(|at| self.doubts[*at].constraint == constraint)
+        self.open_doubts().any(|(_, doubt)| doubt.constraint == constraint)
     }
 
     fn clear(&mut self, places: Vec<usize>) {
@@ -77,16 +133,16 @@ impl Deferred {
     pub(crate) fn mark(&self) -> DeferredMark {
         DeferredMark {
             modes: self.modes.clone(),
-            doubts: self.doubts.len(),
+            pending: self.pending.len(),
             kept: self.kept,
             cleared: self.cleared.len(),
         }
     }
 
     pub(crate) fn restore(&mut self, mark: &DeferredMark) {
-        self.doubts.truncate(mark.doubts);
+        self.pending.truncate(mark.pending);
         self.open.extend(self.cleared.drain(mark.cleared.min(self.cleared.len())..));
-        drop(self.open.split_off(&mark.doubts));
+        drop(self.open.split_off(&mark.pending));
         (self.modes, self.kept) = (mark.modes.clone(), mark.kept);
     }
 }
@@ -119,18 +175,39 @@ pub(crate) async fn set_constraints(
     clear_doubts(false, context, transaction).await
 }
 
-/// Looks at `all` doubts, or at those that may not wait. Errors: 23503, 23505.
+/// Fires `all` pending triggers or those that may not wait, including the ones that they queue in turn.
+async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let mut next = context.deferred().take_event(0, all);
+    if next.is_none() {
+        return Ok(());
+    }
+    let mut run = execution_in(context)?;
+    while let Some((at, event)) = next {
+        check_interrupt()?;
+        // An earlier trigger may have run DDL.
+        run.context.catalog = transaction.catalog().await?;
+        event.fire(&run, transaction).await?;
+        if at.is_multiple_of(super::BATCH_ROWS) {
+            yield_now().await;
+        }
+        next = context.deferred().take_event(at, all);
+    }
+    Ok(())
+}
+
+/// Clears `all` events and doubts, or those that may not wait. Errors: 23503, 23505, and those of triggers.
 pub(crate) async fn clear_doubts(
     all: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
+    Box::pin(fire_events(all, context, transaction)).await?;
     // Those about one constraint together, since looking for children may take a scan.
     let mut due: BTreeMap<(u32, bool), Doubt> = BTreeMap::new();
     let mut places = Vec::new();
     {
         let deferred = context.deferred();
-        for (at, doubt) in deferred.open.iter().map(|at| (*at, &deferred.doubts[*at])) {
+        for (at, doubt) in deferred.open_doubts() {
             if !all && deferred.defers(doubt, &context.catalog) {
                 continue;
             }

@@ -12,10 +12,11 @@ use bytes::Bytes;
 
 use super::StatementContext;
 use super::index_reader::{Entries, rows_named};
-use super::referential_actions::{Actions, Circles, Step};
+use super::referential_actions::{Actions, Circles, Firing, Step};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
+use super::triggers::is_replica;
 use crate::catalog::definition::column_list;
-use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
+use crate::catalog::{Constraint, DESCRIPTOR_LEVEL, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Action;
@@ -68,6 +69,7 @@ impl Obligations {
         for key in &table.foreign_keys {
             if let [old, Some(new)] = both(&key.columns)
                 && old.as_ref() != Some(&new)
+                && !table.disabled_foreign_keys.contains(&key.id)
                 && needs_parent(table, key, &new)?
             {
                 self.note_values(key.id, new);
@@ -77,6 +79,7 @@ impl Obligations {
             if let [Some(old), new] = both(&reference.referenced)
                 && new.as_ref() != Some(&old)
                 && !old.iter().any(Value::is_null)
+                && !table.disabled_foreign_keys.contains(&reference.foreign_key)
             {
                 let gone = self.gone.entry((reference.foreign_key, reference.child)).or_default();
                 gone.push((old, new));
@@ -107,6 +110,7 @@ impl Obligations {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         self.left = 0;
+        self.skip_on_replica(table, context);
         for mut doubt in self.doubts(table) {
             doubt.narrow(context, transaction).await?;
             self.left += doubt.values.len();
@@ -120,28 +124,35 @@ impl Obligations {
         got.into_iter().map(|(constraint, values)| Doubt { table, constraint, values, of_parent: false }).collect()
     }
 
-    /// The end of a statement that has written all its rows of `table`. Errors: 23503, 23505, and whatever changing children reports.
-    pub(super) async fn settle(
-        self,
-        table: u32,
-        context: &StatementContext,
-        transaction: &mut dyn Transaction,
-    ) -> Result<(), Error> {
-        Obligations::settle_all(vec![(table, self)], context, transaction).await
+    /// As in PostgreSQL, `session_replication_role = replica` switches off the checks and actions of foreign keys.
+    fn skip_on_replica(&mut self, table: u32, context: &StatementContext) {
+        if is_replica(context)
+            && context.database.feature_level() >= DESCRIPTOR_LEVEL
+            && let Some(table) = context.catalog.table_by_id(table)
+        {
+            self.gone.clear();
+            self.got.retain(|constraint, _| table.foreign_keys.iter().all(|key| key.id != *constraint));
+        }
     }
 
-    /// As [`Obligations::settle`], for all parts of a statement, each with its table.
+    /// Ends a statement that has written all its rows. Each of its parts comes with its table. Referential actions fire
+    /// triggers only with `firing`. Errors: 23503, 23505, and whatever changing children reports.
     pub(super) async fn settle_all(
         mut changed: Vec<(u32, Obligations)>,
+        mut firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (mut doubts, mut acted) = (Vec::new(), false);
+        // Triggers may have changed the rows again.
+        let (mut doubts, mut acted) = (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
         let mut circles = Circles::default();
         while !changed.is_empty() {
             circles.next_round();
+            // Locking reads must find the rows that the statement and its triggers have written.
+            transaction.read_as_of(None);
             let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
             for (table, mut obligations) in std::mem::take(&mut changed) {
+                obligations.skip_on_replica(table, context);
                 doubts.extend(obligations.doubts(table));
                 for ((constraint, child), gone) in obligations.gone {
                     let link = context.catalog.link(child, constraint)?;
@@ -162,7 +173,8 @@ impl Obligations {
                 }
             }
             for (child, actions) in actions {
-                changed.extend(actions.carry_out(context, transaction).await?.map(|follows| (child, follows)));
+                let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+                changed.extend(actions.carry_out(firing, context, transaction).await?.map(|follows| (child, follows)));
             }
             acted |= !changed.is_empty();
         }

@@ -8,10 +8,10 @@ use std::collections::HashSet;
 
 use super::collected::Collected;
 use super::locking::{key_of_seen, lock_seen};
-use super::parts::{StatementEnd, is_self_modified};
+use super::parts::is_self_modified;
 use super::source::Found;
 use super::write::{Changes, Written};
-use super::{Reader, Run, SelectStream};
+use super::{Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::{Error, SqlState};
 use crate::plan::merge::{MergePlan, RowAction};
@@ -27,10 +27,13 @@ pub async fn merge(
     plan: &MergePlan,
     run: &Run,
     transaction: &mut dyn Transaction,
-    end: Option<&mut StatementEnd>,
+    mut end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let table = &plan.target.table;
     let mut changes = Changes::new(plan.target.clone(), None, run).calling(plan);
+    if plan.target.triggers.is_some() {
+        Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
+    }
     let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
@@ -40,7 +43,13 @@ pub async fn merge(
         for row in rows.into_iter().filter(|row| action_of(row) != RowAction::Nothing) {
             if action_of(&row) != RowAction::Insert {
                 let key = key_of(&row)?;
-                if is_self_modified(transaction, &key)? || !seen.insert(key) {
+                if !seen.insert(key.clone()) {
+                    return Err(second_time());
+                }
+                if changes.has_triggers() {
+                    changes.refuse_modified(&key, action_of(&row) == RowAction::Update, transaction)?;
+                }
+                if is_self_modified(transaction, &key)? {
                     return Err(second_time());
                 }
             }

@@ -2,26 +2,34 @@
 //!
 //! Cascades go in rounds. In each, the children of all foreign keys are found before any is changed, and a row is changed once. Foreign keys may share columns, and
 //! what one has written there the next would take for a reference to another parent.
+//!
+//! The children's triggers fire as for an UPDATE or DELETE, and share the statement's queue. A BEFORE trigger cannot
+//! keep a child whose parent has gone: that is 23503.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use super::StatementContext;
 use super::evaluate::StoredEvaluator;
 use super::integrity::{Gone, Obligations, admit_kept, children, still_referenced, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
-use super::source::{KEYS_AT_ONCE, fetch};
+use super::source::{Found, KEYS_AT_ONCE, fetch};
+use super::triggers::{TriggerQueue, Triggers, already_modified};
+use super::{Run, StatementContext};
 use crate::cast::{Cast, CastContext, resolve_cast};
-use crate::catalog::Link;
+use crate::catalog::{Link, Table};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::Action;
+use crate::key::encode_key;
+use crate::parse::ddl::{Action, TriggerEvent};
 use crate::plan::expression::Expr;
-use crate::storage::{Placement, ReadMode, Transaction};
+use crate::storage::{Placement, ReadMode, Transaction, WriteMark};
 use crate::value::{Row, Value};
 
 /// Cascades of fewer rounds are not looked at for circles, which would take memory for every key.
 const ROUNDS_TRUSTED: u32 = 64;
+
+/// The statement whose referential actions fire triggers, and its queue.
+pub(super) type Firing<'a> = (&'a Run, &'a mut TriggerQueue);
 
 /// Finds updates that cascade for ever, as when two keys that refer to themselves change places.
 #[derive(Default)]
@@ -67,16 +75,32 @@ struct Setting {
 }
 
 impl Step<'_> {
+    /// The change that it makes to children.
+    fn event(&self) -> Option<TriggerEvent> {
+        match (self.action, &self.new[0]) {
+            (Action::Refuse | Action::Restrict, _) => None,
+            (Action::Cascade, None) => Some(TriggerEvent::Delete),
+            _ => Some(TriggerEvent::Update),
+        }
+    }
+
+    /// The ids of the columns that it sets, with their ordinals in the foreign key.
+    fn columns(&self) -> impl Iterator<Item = (usize, &usize)> {
+        let key = self.link.key;
+        let all = self.new[0].is_some() || key.set_on_delete.is_empty();
+        key.columns.iter().enumerate().filter(move |(_, id)| all || key.set_on_delete.contains(id))
+    }
+
     fn settings(&self, context: &StatementContext) -> Result<Vec<Setting>, Error> {
         let Link { child, key, parent, .. } = self.link;
-        let all = self.new[0].is_some() || key.set_on_delete.is_empty();
-        let set = key.columns.iter().enumerate().filter(|(_, id)| all || key.set_on_delete.contains(id));
-        set.map(|(part, id)| {
-            let position = child.position(*id);
-            let cast = resolve_cast(&parent.layout[key.referenced[part]], &child.layout[*id], CastContext::Assignment)?;
-            Ok(Setting { part, position, cast, default: context.binder().default_of(child, position)? })
-        })
-        .collect()
+        self.columns()
+            .map(|(part, id)| {
+                let position = child.position(*id);
+                let cast =
+                    resolve_cast(&parent.layout[key.referenced[part]], &child.layout[*id], CastContext::Assignment)?;
+                Ok(Setting { part, position, cast, default: context.binder().default_of(child, position)? })
+            })
+            .collect()
     }
 }
 
@@ -106,8 +130,11 @@ impl<'c> Actions<'c> {
         // Earlier steps may take so many out of its way.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let found = children(step.link, &step.old, enough, context, transaction).await?;
-        let Some((_, first)) = found.first() else { return Ok(()) };
-        if enough.is_some_and(|enough| found.len() >= enough) {
+        // Statement triggers fire even without children.
+        if found.is_empty() && step.link.child.triggers.is_empty() {
+            return Ok(());
+        }
+        if let Some((_, first)) = found.first().filter(|_| enough.is_some_and(|enough| found.len() >= enough)) {
             return Err(still_referenced(step.link, &step.old[*first]));
         }
         let number = self.steps.len();
@@ -119,6 +146,7 @@ impl<'c> Actions<'c> {
     /// Deletes or changes the children. Gives what follows from that; `None` if there are none.
     pub(super) async fn carry_out(
         mut self,
+        mut firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Obligations>, Error> {
@@ -127,55 +155,173 @@ impl<'c> Actions<'c> {
         if self.steps.iter().any(|step| step.action == Action::SetDefault) {
             context.remembered.numbers.forget_epochs();
         }
-        let settings = self.steps.iter().map(|step| step.settings(context)).collect::<Result<Vec<_>, _>>()?;
-        let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Statement);
-        let (mut unchanged, mut evaluator) = (Vec::new(), StoredEvaluator::default());
-        self.children.sort_by(|a, b| a.key.cmp(&b.key));
-        let rows: Vec<&[Child]> = self.children.chunk_by(|a, b| a.key == b.key).collect();
+        let target = context.binder().target(access.table.clone())?;
+        let mut children = std::mem::take(&mut self.children);
+        let mut changes = ChildChanges {
+            table,
+            steps: &self.steps,
+            settings: self.steps.iter().map(|step| step.settings(context)).collect::<Result<_, _>>()?,
+            writer: RowWriter::new(target.clone(), KeyCheck::Statement),
+            evaluator: StoredEvaluator::default(),
+            unchanged: Vec::new(),
+            triggers: None,
+        };
+        let all_assigned = assigned(table, &mut self.steps.iter());
+        if let Some((run, queue)) = &mut firing
+            && let Some(mut triggers) = Triggers::of(&target, &events(&self.steps), context)
+        {
+            triggers.assign(&all_assigned);
+            triggers.queue = std::mem::take(*queue);
+            Box::pin(triggers.begin(run, transaction)).await?;
+            changes.triggers = Some((*run, triggers));
+        }
+        // Triggers may have changed children since they were found.
+        let may_be_stale = changes.triggers.is_some() || firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused());
+        children.sort_by(|a, b| a.key.cmp(&b.key));
+        let rows: Vec<&[Child]> = children.chunk_by(|a, b| a.key == b.key).collect();
         for chunk in rows.chunks(KEYS_AT_ONCE) {
             let keys = chunk
                 .iter()
                 .map(|row| Ok((Placement::of_key(table, &row[0].key)?, row[0].key.clone())))
                 .collect::<Result<Vec<_>, Error>>()?;
+            transaction.read_as_of(None);
             let locked = fetch(&access, &keys, ReadMode::EXCLUSIVE, transaction).await?;
-            if locked.len() != chunk.len() {
+            if locked.len() != chunk.len() && !may_be_stale {
                 return Err(Error::retry("could not serialize access due to concurrent delete"));
             }
-            for (old, steps) in locked.iter().zip(chunk) {
-                let mut new = Some(old.row.clone());
-                for child in *steps {
-                    let Step { link, action, old: gone, new: parents } = &self.steps[child.step];
-                    let reference = table.pick(&link.key.columns, &old.row);
-                    // As in PostgreSQL, a row that an earlier step has made refer to something else is left alone.
-                    let Some(row) = new.as_mut().filter(|row| table.pick(&link.key.columns, row) == reference) else {
-                        continue;
-                    };
-                    let parent = match (action, &parents[child.parent]) {
-                        (Action::Restrict, _) => return Err(still_referenced(*link, &gone[child.parent])),
-                        (Action::Cascade, None) => {
-                            new = None;
-                            break;
-                        }
-                        (_, parent) => parent,
-                    };
-                    for Setting { part, position, cast, default } in &settings[child.step] {
-                        row[*position] = match (action, parent) {
-                            (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
-                            (Action::SetDefault, _) => evaluator.value(default, &[], context, transaction).await?,
-                            _ => Value::Null,
-                        };
-                    }
-                    // The child's type may round the new key to the one that has gone.
-                    if *action == Action::Cascade && table.pick(&link.key.columns, row) == reference {
-                        unchanged.push((link.key.id, reference));
-                    }
-                }
-                writer.change(Some(old), new.as_deref_mut(), context, transaction).await?;
+            let runs_between = changes.triggers.as_ref().is_some_and(|(_, triggers)| triggers.run_between_rows());
+            let watched = Watched { mark: runs_between.then(|| transaction.mark(&[table.storage_id])), transaction };
+            let mut rest = chunk.iter();
+            for old in &locked {
+                let Some(steps) = rest.find(|steps| steps[0].key == old.key) else { break };
+                changes.change(old, steps, may_be_stale, watched.mark, context, watched.transaction).await?;
             }
+            drop(watched);
             crate::cancel::yield_now().await;
         }
-        let mut obligations = writer.flush(transaction).await?;
-        unchanged.into_iter().for_each(|(key, values)| obligations.note_values(key, values));
+        let mut obligations = changes.writer.flush(transaction).await?;
+        changes.unchanged.into_iter().for_each(|(key, values)| obligations.note_values(key, values));
+        if let (Some((run, mut triggers)), Some((_, queue))) = (changes.triggers, firing) {
+            triggers.assign(&all_assigned);
+            *queue = Box::pin(triggers.end(run, transaction)).await?;
+        }
         Ok(Some(obligations))
+    }
+}
+
+/// The kinds of change that steps make, each once.
+fn events(steps: &[Step<'_>]) -> Vec<TriggerEvent> {
+    let all = [TriggerEvent::Update, TriggerEvent::Delete];
+    all.into_iter().filter(|event| steps.iter().any(|step| step.event() == Some(*event))).collect()
+}
+
+/// The positions of the columns that steps update.
+fn assigned(table: &Table, steps: &mut dyn Iterator<Item = &Step<'_>>) -> Vec<usize> {
+    let updates = steps.filter(|step| step.event() == Some(TriggerEvent::Update));
+    updates.flat_map(|step| step.columns().map(|(_, id)| table.position(*id)).collect::<Vec<_>>()).collect()
+}
+
+/// Keeps a mark that tells which children BEFORE triggers have written, until it is dropped.
+struct Watched<'a> {
+    transaction: &'a mut dyn Transaction,
+    mark: Option<WriteMark>,
+}
+
+impl Drop for Watched<'_> {
+    fn drop(&mut self) {
+        if let Some(mark) = self.mark {
+            self.transaction.drop_mark(mark);
+        }
+    }
+}
+
+/// Applies the steps of one round to the rows of one table.
+struct ChildChanges<'a> {
+    table: &'a Table,
+    steps: &'a [Step<'a>],
+    /// By step.
+    settings: Vec<Vec<Setting>>,
+    writer: RowWriter,
+    evaluator: StoredEvaluator,
+    /// References that rows have kept, by foreign key. They are checked again.
+    unchanged: Vec<(u32, Row)>,
+    triggers: Option<(&'a Run, Box<Triggers>)>,
+}
+
+impl ChildChanges<'_> {
+    /// Changes one row. If it `may_be_stale`, steps apply only as far as it still refers to their parents.
+    async fn change(
+        &mut self,
+        old: &Found,
+        children: &[Child],
+        may_be_stale: bool,
+        mark: Option<WriteMark>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (table, steps) = (self.table, self.steps);
+        let (mut new, mut applied) = (Some(old.row.clone()), Vec::new());
+        for child in children {
+            let step = &steps[child.step];
+            let Step { link, action, old: gone, new: parents } = step;
+            let reference = table.pick(&link.key.columns, &old.row);
+            if may_be_stale && encode_key(0, &reference)? != encode_key(0, &gone[child.parent])? {
+                continue;
+            }
+            // As in PostgreSQL, a row that an earlier step has made refer to something else is left alone.
+            let Some(row) = new.as_mut().filter(|row| table.pick(&link.key.columns, row) == reference) else {
+                continue;
+            };
+            applied.push((step, reference));
+            let parent = match (action, &parents[child.parent]) {
+                (Action::Restrict, _) => return Err(still_referenced(*link, &gone[child.parent])),
+                (Action::Cascade, None) => {
+                    new = None;
+                    break;
+                }
+                (_, parent) => parent,
+            };
+            for Setting { part, position, cast, default } in &self.settings[child.step] {
+                row[*position] = match (action, parent) {
+                    (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
+                    (Action::SetDefault, _) => self.evaluator.value(default, &[], context, transaction).await?,
+                    _ => Value::Null,
+                };
+            }
+        }
+        if applied.is_empty() {
+            return Ok(());
+        }
+        let mut is_skipped = false;
+        if let Some((run, triggers)) = &mut self.triggers {
+            triggers.assign(&assigned(table, &mut applied.iter().map(|(step, _)| *step)));
+            if let Some(mark) = mark {
+                if transaction.written_since(mark, &old.key)? {
+                    return Err(already_modified("updated"));
+                }
+                is_skipped = !Box::pin(triggers.before_row(Some(&old.row), new.as_mut(), run, transaction)).await?;
+                if !is_skipped && transaction.written_since(mark, &old.key)? {
+                    return Err(already_modified(if new.is_some() { "updated" } else { "deleted" }));
+                }
+            }
+        }
+        // A trigger may keep the reference, and the child's type may round the new key to the one that has gone.
+        for (step, reference) in applied {
+            let key = step.link.key;
+            if is_skipped || new.as_ref().is_some_and(|row| table.pick(&key.columns, row) == reference) {
+                self.unchanged.extend((step.action != Action::SetDefault).then_some((key.id, reference)));
+            }
+        }
+        if is_skipped {
+            return Ok(());
+        }
+        self.writer.change(Some(old), new.as_deref_mut(), context, transaction).await?;
+        if let Some((run, triggers)) = &mut self.triggers {
+            if mark.is_some() {
+                self.writer.write_held(transaction).await?;
+            }
+            Box::pin(triggers.after_row(Some(&old.row), new.as_deref(), run, transaction)).await?;
+        }
+        Ok(())
     }
 }

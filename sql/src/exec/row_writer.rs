@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::StatementContext;
 use super::evaluate::StoredEvaluator;
 use super::integrity::Obligations;
 use super::row_limits;
 use super::source::{Found, KEYS_AT_ONCE};
-use super::{StatementContext, StatementEnd};
 use crate::catalog::{Check, Index, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -345,20 +345,17 @@ impl RowWriter {
         Ok(std::mem::take(&mut self.obligations))
     }
 
-    /// Ends one part of a statement: writes the rows held back, and leaves foreign keys to the statement's end.
+    /// As [`RowWriter::flush`], for a statement: it also counts the changes. Returns the table's id too.
     pub(super) async fn finish_part(
         &mut self,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
-        end: &mut StatementEnd,
-    ) -> Result<(), Error> {
+    ) -> Result<(u32, Obligations), Error> {
         context.count(&self.target.table, std::mem::take(&mut self.used));
-        let obligations = self.flush(transaction).await?;
-        end.checks.extend((!obligations.is_empty()).then_some((self.target.table.id, obligations)));
-        Ok(())
+        Ok((self.target.table.id, self.flush(transaction).await?))
     }
 
-    /// Writes what was held back, and sees to foreign keys.
+    /// Writes what was held back, and sees to foreign keys. No triggers fire.
     ///
     /// # Errors
     /// 23505, 23503.
@@ -367,12 +364,11 @@ impl RowWriter {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        context.count(&self.target.table, std::mem::take(&mut self.used));
-        let obligations = self.flush(transaction).await?;
-        if obligations.is_empty() {
+        let changed = self.finish_part(context, transaction).await?;
+        if changed.1.is_empty() {
             return Ok(());
         }
-        Box::pin(obligations.settle(self.target.table.id, context, transaction)).await
+        Box::pin(Obligations::settle_all(vec![changed], None, context, transaction)).await
     }
 }
 

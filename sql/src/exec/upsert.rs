@@ -58,6 +58,13 @@ impl<'a> Upserter<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let scope = changes.run.scope();
+        if changes.has_triggers() {
+            for mut row in std::mem::take(&mut rows) {
+                if Box::pin(changes.before_row(None, Some(&mut row), transaction)).await? {
+                    rows.push(row);
+                }
+            }
+        }
         let mut arbiters = Vec::with_capacity(rows.len());
         for row in &mut rows {
             changes.complete(self.target, row, transaction).await?;
@@ -84,6 +91,11 @@ impl<'a> Upserter<'a> {
                     let old = self.locked_row(index, entry, transaction).await?;
                     let both: Row = old.row.iter().cloned().chain(row).collect();
                     let Some(mut new) = self.updated(new_row, &both, changes, transaction).await? else { continue };
+                    if changes.has_triggers()
+                        && !Box::pin(changes.before_row(Some(&old), Some(&mut new), transaction)).await?
+                    {
+                        continue;
+                    }
                     if rows.len() > 0 {
                         outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
                     }
@@ -93,7 +105,7 @@ impl<'a> Upserter<'a> {
             };
             self.written.extend(self.arbiters(&scope, &new)?.iter().map(|(.., key)| xxh3_128(key)));
             let xmax = if changes.returns() { vec![Value::Int64(old.is_some().into())] } else { Row::new() };
-            changes.make(old, Some(new), xmax, transaction).await?;
+            changes.write(old, Some(new), xmax, transaction).await?;
         }
         Ok(())
     }

@@ -3,14 +3,19 @@
 //! A statement never reads what it has written itself. Rows that it has to know first for that are [`Collected`]; what it holds for RETURNING counts against `work_memory` (53200).
 //!
 //! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
-//! those writes. The statement's own reads are then isolated by its mark.
+//! those writes. The statement's own reads are then isolated by its mark. The same holds for BEFORE triggers; see
+//! [`super::triggers`].
 
 mod row_checks;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
+
 use super::collected::Collected;
+use super::integrity::Obligations;
 use super::locking::{key_of_seen, lock_seen};
 use super::parts::is_self_modified;
 use super::profile::Part;
@@ -18,18 +23,20 @@ use super::pushdown::condition;
 use super::reader::RangeReader;
 use super::row_writer::{KeyCheck, RowWriter, complete};
 use super::select::keep;
-use super::source::{Found, KEYS_MAX, TableReader, lock};
+use super::source::{Found, KEYS_AT_ONCE, KEYS_MAX, TableReader, fetch, lock};
+use super::triggers::{Triggers, already_modified};
 use super::upsert::Upserter;
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
-use crate::error::{Error, SqlState};
+use crate::error::Error;
+use crate::parse::ddl::TriggerEvent;
 use crate::plan::explain::{CHANGE_SCAN, Stage};
 use crate::plan::expression::Expr;
 use crate::plan::routine_call::Calls;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::target::Target;
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
-use crate::storage::{Placement, RowLock, Scan, Transaction};
+use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
 /// A statement that scans locks so many rows at least. Further locks would cost a large change more than all the rest.
@@ -55,13 +62,19 @@ pub(super) struct Changes<'a> {
     held: usize,
     /// Whether the statement calls routines.
     has_calls: bool,
-    /// Whether it may run a VOLATILE one.
+    /// Whether it may run a VOLATILE one, or a trigger, between two rows.
     has_effects: bool,
+    /// Whether a routine or a trigger may change a row before the statement does.
+    may_be_overtaken: bool,
+    triggers: Option<Box<Triggers>>,
+    /// If the table has triggers and the statement has several parts: [`StatementEnd::changed_keys`].
+    changed_keys: Option<HashSet<u128>>,
 }
 
 impl<'a> Changes<'a> {
     pub(super) fn new(target: Arc<Target>, returning: Option<&'a Returning>, run: &'a Run) -> Changes<'a> {
-        let check = if run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
+        // A duplicate key must be reported before AFTER triggers fire.
+        let check = if run.commits && target.triggers.is_none() { KeyCheck::Storage } else { KeyCheck::Statement };
         Changes {
             writer: RowWriter::new(target, check),
             returning,
@@ -71,6 +84,9 @@ impl<'a> Changes<'a> {
             held: 0,
             has_calls: false,
             has_effects: false,
+            may_be_overtaken: false,
+            triggers: None,
+            changed_keys: None,
         }
     }
 
@@ -78,7 +94,29 @@ impl<'a> Changes<'a> {
     pub(super) fn calling(mut self, plan: &impl Calls) -> Changes<'a> {
         self.has_calls = self.run.context.catalog.has_routines() && plan.has_calls();
         self.has_effects = self.has_calls && plan.has_effects();
+        self.may_be_overtaken = self.has_effects;
         self
+    }
+
+    /// Begins the changes of a table that has triggers, and fires those before the statement.
+    pub(super) async fn begin_triggers(
+        &mut self,
+        target: &Arc<Target>,
+        events: Vec<TriggerEvent>,
+        transaction: &mut dyn Transaction,
+        end: Option<&mut StatementEnd>,
+    ) -> Result<(), Error> {
+        self.triggers = Triggers::of(target, &events, &self.run.context);
+        if let Some(end) = end {
+            self.changed_keys = (self.run.plan.effects.writers > 1).then(|| std::mem::take(&mut end.changed_keys));
+            if let Some(triggers) = &mut self.triggers {
+                triggers.queue = std::mem::take(&mut end.queue);
+            }
+        }
+        let Some(triggers) = &mut self.triggers else { return Ok(()) };
+        self.has_effects |= triggers.run_between_rows();
+        self.may_be_overtaken |= self.has_effects || triggers.fire_early();
+        triggers.begin(self.run, transaction).await
     }
 
     /// Whether each row of the statement's query is written before the next is read.
@@ -114,21 +152,27 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// 27000 if a routine has changed the row since the statement read it.
+    /// 27000 if a routine or a trigger has changed the row since the statement began.
     pub(super) fn refuse_modified(
         &self,
-        key: &bytes::Bytes,
+        key: &Bytes,
         is_update: bool,
         transaction: &dyn Transaction,
     ) -> Result<(), Error> {
-        if !self.has_effects || !is_self_modified(transaction, key)? {
+        if !self.is_overtaken(key, transaction)? {
             return Ok(());
         }
-        let verb = if is_update { "updated" } else { "deleted" };
-        let message =
-            format!("tuple to be {verb} was already modified by an operation triggered by the current command");
-        Err(Error::new(SqlState::new("27000"), message)
-            .with_hint("Change the row either in the statement or in the function that it calls."))
+        let error = already_modified(if is_update { "updated" } else { "deleted" });
+        Err(match self.triggers {
+            Some(_) => error,
+            None => error.with_hint("Change the row either in the statement or in the function that it calls."),
+        })
+    }
+
+    fn is_overtaken(&self, key: &Bytes, transaction: &dyn Transaction) -> Result<bool, Error> {
+        Ok(self.may_be_overtaken
+            && is_self_modified(transaction, key)?
+            && !self.changed_keys.as_ref().is_some_and(|keys| keys.contains(&xxh3_128(key))))
     }
 
     /// Whether there is a RETURNING clause.
@@ -136,7 +180,7 @@ impl<'a> Changes<'a> {
         self.returning.is_some()
     }
 
-    /// Changes one row. `beside` is what RETURNING wants of other relations.
+    /// Changes one row, unless a trigger skips it. `beside` is what RETURNING wants of other relations.
     pub(super) async fn make(
         &mut self,
         old: Option<Found>,
@@ -144,12 +188,57 @@ impl<'a> Changes<'a> {
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        if let Some(old) = &old {
-            self.refuse_modified(&old.key, new.is_some(), transaction)?;
+        if self.triggers.is_some() && !Box::pin(self.before_row(old.as_ref(), new.as_mut(), transaction)).await? {
+            return Ok(());
         }
-        self.writer.change(old.as_ref(), new.as_deref_mut(), &self.run.context, transaction).await?;
+        self.write(old, new, beside, transaction).await
+    }
+
+    /// Fires the BEFORE ROW or INSTEAD OF triggers. Returns `false` if the row is to be skipped.
+    pub(super) async fn before_row(
+        &mut self,
+        old: Option<&Found>,
+        new: Option<&mut Row>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        let Some(triggers) = &self.triggers else { return Ok(true) };
+        if let Some(old) = old.filter(|_| !triggers.are_of_view()) {
+            self.refuse_modified(&old.key, true, transaction)?;
+        }
+        triggers.before_row(old.map(|old| &old.row[..]), new, self.run, transaction).await
+    }
+
+    /// Whether the table has triggers that can fire.
+    pub(super) fn has_triggers(&self) -> bool {
+        self.triggers.is_some()
+    }
+
+    /// As [`Changes::make`], after [`Changes::before_row`].
+    pub(super) async fn write(
+        &mut self,
+        old: Option<Found>,
+        mut new: Option<Row>,
+        beside: Row,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if !self.triggers.as_ref().is_some_and(|triggers| triggers.are_of_view()) {
+            if let Some(old) = &old {
+                self.refuse_modified(&old.key, new.is_some(), transaction)?;
+                if let Some(keys) = &mut self.changed_keys {
+                    keys.insert(xxh3_128(&old.key));
+                }
+            }
+            self.writer.change(old.as_ref(), new.as_deref_mut(), &self.run.context, transaction).await?;
+        } else if let Some(new) = &mut new {
+            // The columns of a view may be of domains.
+            Box::pin(self.writer.complete(new, &self.run.context, transaction)).await?;
+        }
         if self.has_effects {
             Box::pin(self.writer.write_held(transaction)).await?;
+        }
+        if let Some(triggers) = &mut self.triggers {
+            let old = old.as_ref().map(|old| &old.row[..]);
+            Box::pin(triggers.after_row(old, new.as_deref(), self.run, transaction)).await?;
         }
         if let Some(new) = new.as_ref().filter(|_| !self.checks.is_empty()) {
             Box::pin(row_checks::check_row(self.checks, new, self.run, transaction)).await?;
@@ -196,17 +285,34 @@ impl<'a> Changes<'a> {
         self.insert(filled, upserter, transaction).await
     }
 
-    /// Completes the changes. A part of a statement leaves its constraint checks in `end`.
+    /// Completes the changes. A part of a statement leaves its constraint checks and AFTER triggers in `end`.
     pub(super) async fn finish(
         &mut self,
         transaction: &mut dyn Transaction,
         end: Option<&mut StatementEnd>,
     ) -> Result<Written, Error> {
-        match end {
-            Some(end) => Box::pin(self.writer.finish_part(&self.run.context, transaction, end)).await?,
-            None => self.writer.finish(&self.run.context, transaction).await?,
+        let changed = self.writer.finish_part(&self.run.context, transaction).await?;
+        if !changed.1.is_empty() || self.triggers.is_some() || self.changed_keys.is_some() {
+            Box::pin(self.hand_over(changed, transaction, end)).await?;
         }
         Ok(std::mem::take(&mut self.written))
+    }
+
+    async fn hand_over(
+        &mut self,
+        changed: (u32, Obligations),
+        transaction: &mut dyn Transaction,
+        end: Option<&mut StatementEnd>,
+    ) -> Result<(), Error> {
+        let Some(end) = end else {
+            let mut end = StatementEnd::default();
+            end.add_part(changed, self.triggers.take(), self.run, transaction).await?;
+            return end.finish(self.run, transaction).await;
+        };
+        if let Some(keys) = self.changed_keys.take() {
+            end.changed_keys = keys;
+        }
+        end.add_part(changed, self.triggers.take(), self.run, transaction).await
     }
 }
 
@@ -218,10 +324,13 @@ pub async fn insert(
     plan: &InsertPlan,
     run: &Run,
     transaction: &mut dyn Transaction,
-    end: Option<&mut StatementEnd>,
+    mut end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
+    if plan.target.triggers.is_some() {
+        Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
+    }
     let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
     // An upsert asks for many keys at once; else no more than one whole row is held.
     let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
@@ -285,11 +394,17 @@ pub async fn change(
     plan: &ChangePlan,
     run: &Run,
     transaction: &mut dyn Transaction,
-    end: Option<&mut StatementEnd>,
+    mut end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
+    if plan.target.triggers.is_some() {
+        Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
+    }
     match &plan.found_by {
+        Some(query) if !plan.target.table.has_storage() => {
+            Box::pin(change_view_rows(plan, query, &mut changes, transaction)).await?;
+        }
         Some(query) => Box::pin(change_found(plan, query, &mut changes, transaction)).await?,
         None => change_locked(plan, &mut changes, transaction).await?,
     }
@@ -326,29 +441,122 @@ async fn change_locked(
         range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
     let mut search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
-    while let Some(mut found) = reader
-        .next(search.map_or(&plan.access, |it| &it.access), run, &mut Reader::of(transaction, meter.as_ref()))
-        .await?
-    {
-        if let Some(search) = search {
-            found = Box::pin(lock(
-                &plan.access,
-                filtered(found, &search.filter)?,
-                &mut Reader::of(transaction, meter.as_ref()),
-            ))
-            .await?;
+    // Rows that are written between two reads could be met again, so then all are read first.
+    let (mut spool, mut count) = (changes.has_effects.then(Collected::default), 0);
+    loop {
+        if changes.may_be_overtaken
+            && let TableReader::Keys(keys, _) = &reader
+        {
+            Box::pin(refuse_modified_keys(plan, keys.as_slice(), changes, transaction)).await?;
         }
-        search.take_if(|_| changes.written.count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
+        let access = search.map_or(&plan.access, |it| &it.access);
+        let Some(mut found) = reader.next(access, run, &mut Reader::of(transaction, meter.as_ref())).await? else {
+            break;
+        };
+        if let Some(search) = search {
+            found = filtered(found, &search.filter)?;
+            if changes.may_be_overtaken {
+                // Locking would skip such a row.
+                found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
+            }
+            found = Box::pin(lock(&plan.access, found, &mut Reader::of(transaction, meter.as_ref()))).await?;
+        }
+        search.take_if(|_| count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
         let found = filtered(found, &plan.filter)?;
+        count += found.len() as u64;
         if let Some(meter) = &meter {
             meter.returned(Stage::Source, found.len());
         }
         drop(stopwatch);
-        for old in found {
-            let new = plan.new_row.as_ref().map(|new| evaluate(new, run, &old.row)).transpose()?;
-            changes.make(Some(old), new, Row::new(), transaction).await?;
+        for mut old in found {
+            if let Some(spool) = &mut spool {
+                old.row.push(Value::Bytes(old.key[..].into()));
+                spool.push(old.row, run)?;
+            } else {
+                let new = plan.new_row.as_ref().map(|new| evaluate(new, run, &old.row)).transpose()?;
+                changes.make(Some(old), new, Row::new(), transaction).await?;
+            }
         }
         stopwatch = time();
+    }
+    drop(stopwatch);
+    match spool {
+        Some(spool) => Box::pin(change_spooled(plan, spool, changes, transaction)).await,
+        None => Ok(()),
+    }
+}
+
+/// 27000 if a routine or a trigger has changed a row under the next batch of `keys` that the statement would change.
+/// The locking read would skip it.
+async fn refuse_modified_keys(
+    plan: &ChangePlan,
+    keys: &[(Placement, Bytes)],
+    changes: &Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let mut modified = Vec::new();
+    for key in &keys[..keys.len().min(KEYS_AT_ONCE)] {
+        if changes.is_overtaken(&key.1, transaction)? {
+            modified.push(key.clone());
+        }
+    }
+    for found in fetch(&plan.access, &modified, ReadMode::Client, transaction).await? {
+        if plan.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&changes.run.scope(), &found.row))? {
+            changes.refuse_modified(&found.key, plan.is_update(), transaction)?;
+        }
+    }
+    Ok(())
+}
+
+/// Changes locked rows, each of which is followed by its key.
+async fn change_spooled(
+    plan: &ChangePlan,
+    spool: Collected,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let mut batches = spool.into_batches();
+    while let Some(rows) = batches.next_batch()? {
+        for (done, mut row) in (1usize..).zip(rows) {
+            check_interrupt()?;
+            let Some(Value::Bytes(key)) = row.pop() else { return Err(Error::internal("a spooled row has no key")) };
+            let key = Bytes::copy_from_slice(&key);
+            let new = plan.new_row.as_ref().map(|new| evaluate(new, changes.run, &row)).transpose()?;
+            let old = Found { placement: Placement::of_key(&plan.access.table, &key)?, key, row };
+            changes.make(Some(old), new, Row::new(), transaction).await?;
+            if done.is_multiple_of(BATCH_ROWS) {
+                yield_now().await;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Passes the rows of a view to its INSTEAD OF triggers. They have no keys, so nothing is locked, and a row that the
+/// query finds twice is passed twice.
+async fn change_view_rows(
+    plan: &ChangePlan,
+    query: &SelectPlan,
+    changes: &mut Changes<'_>,
+    transaction: &mut dyn Transaction,
+) -> Result<(), Error> {
+    let (width, run) = (plan.target.table.columns.len(), changes.run);
+    let (mut spool, mut stream) = (Collected::default(), SelectStream::new(query, run)?);
+    while let Some(rows) = stream.next(query, run, transaction).await? {
+        rows.into_iter().try_for_each(|row| spool.push(row, run))?;
+        yield_now().await;
+    }
+    drop(stream);
+    let mut batches = spool.into_batches();
+    while let Some(rows) = batches.next_batch()? {
+        for mut row in rows {
+            check_interrupt()?;
+            let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
+            let new = plan.is_update().then(|| row.split_off(width));
+            let old = Found { placement: Placement::AllSlots, key: Bytes::new(), row };
+            changes.make(Some(old), new, beside, transaction).await?;
+        }
+        yield_now().await;
     }
     Ok(())
 }

@@ -75,6 +75,7 @@ pub enum Constraint<'t> {
     Key(Cow<'t, Index>),
     Check(&'t Check),
     Foreign(&'t ForeignKey),
+    Trigger(&'t super::Trigger),
 }
 
 impl Constraint<'_> {
@@ -84,6 +85,7 @@ impl Constraint<'_> {
             Constraint::Key(index) => oids::table_of_index(index.id).unwrap_or(index.id),
             Constraint::Check(check) => check.id,
             Constraint::Foreign(key) => key.id,
+            Constraint::Trigger(trigger) => trigger.id,
         }
     }
 
@@ -92,6 +94,7 @@ impl Constraint<'_> {
             Constraint::Key(index) => &index.name,
             Constraint::Check(check) => &check.name,
             Constraint::Foreign(key) => &key.name,
+            Constraint::Trigger(trigger) => &trigger.name,
         }
     }
 
@@ -102,6 +105,7 @@ impl Constraint<'_> {
             Constraint::Key(_) => "UNIQUE",
             Constraint::Check(_) => "CHECK",
             Constraint::Foreign(_) => "FOREIGN KEY",
+            Constraint::Trigger(_) => "TRIGGER",
         }
     }
 
@@ -110,6 +114,7 @@ impl Constraint<'_> {
             Constraint::Key(index) => index.timing,
             Constraint::Check(_) => Timing::NotDeferrable,
             Constraint::Foreign(key) => key.timing,
+            Constraint::Trigger(trigger) => trigger.constraint.unwrap_or_default(),
         }
     }
 
@@ -118,6 +123,7 @@ impl Constraint<'_> {
             Constraint::Key(index) => !index.building,
             Constraint::Check(check) => check.valid,
             Constraint::Foreign(key) => key.valid,
+            Constraint::Trigger(_) => true,
         }
     }
 
@@ -130,6 +136,7 @@ impl Constraint<'_> {
                 .filter_map(|name| Some(table.columns[table.column(name)?].id))
                 .collect(),
             Constraint::Foreign(key) => key.columns.clone(),
+            Constraint::Trigger(_) => Vec::new(),
         }
     }
 }
@@ -147,7 +154,10 @@ impl Table {
 
     pub fn constraints(&self) -> impl Iterator<Item = Constraint<'_>> {
         let keys = self.visible_indexes().filter(|index| index.is_constraint()).map(Constraint::Key);
-        keys.chain(self.checks.iter().map(Constraint::Check)).chain(self.foreign_keys.iter().map(Constraint::Foreign))
+        let triggers = self.triggers.iter().filter(|trigger| trigger.constraint.is_some()).map(Constraint::Trigger);
+        keys.chain(self.checks.iter().map(Constraint::Check))
+            .chain(self.foreign_keys.iter().map(Constraint::Foreign))
+            .chain(triggers)
     }
 
     pub fn constraint(&self, name: &str) -> Option<Constraint<'_>> {

@@ -81,6 +81,7 @@ pub fn constraint_definition(
             text += &listed(word(index.nulls_not_distinct, " NULLS NOT DISTINCT"), table, &constraint.columns(table));
             text += &listed(" INCLUDE", table, &index.include);
         }
+        Constraint::Trigger(_) => {}
         Constraint::Check(check) => text += &format!(" ({})", show(&check.expression)),
         Constraint::Foreign(key) => {
             text += &listed("", table, &key.columns);

@@ -80,7 +80,9 @@ impl Catalog {
                 self.shape_references(table, false, &mut add);
                 for trigger in &table.triggers {
                     let own = Part::Trigger(trigger.id);
-                    add(own, Address::whole(trigger.function), Normal);
+                    if !trigger.is_built_in() {
+                        add(own, Address::whole(trigger.function), Normal);
+                    }
                     trigger.referenced.into_iter().for_each(|other| add(own, Address::whole(other), Automatic));
                     trigger
                         .columns

@@ -31,6 +31,14 @@ pub struct Trigger {
 }
 
 impl Trigger {
+    /// The OID and the name of the only built-in trigger function.
+    pub const BUILT_IN_FUNCTION: (u32, &'static str) = (1291, "suppress_redundant_updates_trigger");
+
+    /// Whether its function is the built-in one, which is no object of the catalog.
+    pub fn is_built_in(&self) -> bool {
+        self.function == Trigger::BUILT_IN_FUNCTION.0
+    }
+
     /// Whether it fires in a session whose `session_replication_role` is `replica`, or is not.
     pub fn is_enabled(&self, is_replica: bool) -> bool {
         match self.state {

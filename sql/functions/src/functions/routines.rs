@@ -200,13 +200,13 @@ pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
 /// # Errors
 /// As [`EvalContext::search_path`].
 pub fn trigger_action(context: Context<'_>, trigger: &crate::catalog::Trigger) -> Result<String> {
-    let function = context
-        .catalog()
-        .and_then(|catalog| catalog.routine(trigger.function))
-        .ok_or_else(|| Error::internal("a trigger has no function"))?;
+    let function = match context.catalog().and_then(|catalog| catalog.routine(trigger.function)) {
+        Some(function) => visible_name(context, function)?,
+        None if trigger.is_built_in() => crate::catalog::Trigger::BUILT_IN_FUNCTION.1.to_owned(),
+        None => return Err(Error::internal("a trigger has no function")),
+    };
     Ok(format!(
-        "EXECUTE FUNCTION {}({})",
-        visible_name(context, function)?,
+        "EXECUTE FUNCTION {function}({})",
         Vec::from_iter(trigger.arguments.iter().map(|text| literal(text))).join(", ")
     ))
 }
@@ -250,7 +250,7 @@ pub(super) fn trigger_definition(context: Context<'_>, a: &[Value]) -> Result<Va
         trigger
             .condition
             .as_ref()
-            .map(|text| if pretty { format!("WHEN ({text})") } else { format!("WHEN (({text}))") }),
+            .map(|text| format!("WHEN ({})", context.deparse_trigger_condition(table, text, pretty))),
         Some(trigger_action(context, trigger)?),
     ];
     Ok(Vec::from_iter(parts.into_iter().flatten()).join(" ").into())

@@ -80,6 +80,11 @@ pub(super) fn backend_pid(context: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::Int32(context.backend_pid()))
 }
 
+/// `pg_trigger_depth()`
+pub(super) fn trigger_depth(context: Context<'_>, _: &[Value]) -> Result<Value> {
+    Ok(Value::Int32(context.trigger_depth() as i32))
+}
+
 /// `current_setting(name [, missing_ok])`
 pub(super) fn current_setting(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let name = a[0].as_str().unwrap_or("");

@@ -31,6 +31,11 @@ fn is_column_name(token: &TokenWithSpan) -> bool {
         )
 }
 
+/// Whether a token is a cast or a comparison.
+fn takes_row(token: &Token) -> bool {
+    matches!(token, Token::DoubleColon | Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq)
+}
+
 /// Appends the next token of a statement, rewriting it or the tokens before it.
 pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
     strings::settle(&mut token, tokens);
@@ -49,6 +54,23 @@ pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) 
             if matches!(close.token, Token::RParen | Token::RBracket) && period.token == Token::Period =>
         {
             token.token = Token::make_word(ALL_FIELDS, Some('"'));
+        }
+        // The library ends a select item or an argument at `relation.*`, so an operator after it needs parentheses.
+        ([.., name, period, star], next)
+            if star.token == Token::Mul
+                && period.token == Token::Period
+                && matches!(name.token, Token::Word(_))
+                && (keyword(&token) == Keyword::IS || takes_row(next)) =>
+        {
+            let mut first = tokens.len() - 3;
+            while let [.., qualifier, period] = &tokens[..first]
+                && period.token == Token::Period
+                && matches!(qualifier.token, Token::Word(_))
+            {
+                first -= 2;
+            }
+            tokens.insert(first, TokenWithSpan::new(Token::LParen, tokens[first].span));
+            tokens.push(TokenWithSpan::new(Token::RParen, span));
         }
         // `VARIADIC array` becomes the named argument `VARIADIC => array`.
         ([.., before, marker], next)

@@ -116,13 +116,38 @@ pub fn with_column_renamed(stored: &str, from: &str, to: &str) -> String {
     })
 }
 
+/// The column that a part of a trigger's condition selects from OLD or NEW: `new.a`, `new.a[1]` or `(new).a`.
+fn row_field(part: &mut ast::Expr) -> Option<&mut ast::Ident> {
+    match part {
+        ast::Expr::CompoundIdentifier(names) => names.get_mut(1),
+        ast::Expr::CompoundFieldAccess { root, access_chain } => {
+            let mut row = &**root;
+            while let ast::Expr::Nested(inner) = row {
+                row = inner;
+            }
+            match (row, access_chain.first_mut()?) {
+                (
+                    ast::Expr::Identifier(_) | ast::Expr::QualifiedWildcard(..),
+                    ast::AccessExpr::Dot(ast::Expr::Identifier(name)),
+                ) => Some(name),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+/// As [`columns`], for the condition of a trigger. A column may be listed more than once.
+pub fn row_fields(stored: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    rewritten(stored, &mut |part| names.extend(row_field(part).map(|name| fold(name))));
+    names
+}
+
 /// As [`with_column_renamed`], for the condition of a trigger, which qualifies columns with OLD or NEW.
 pub fn with_field_renamed(stored: &str, from: &str, to: &str) -> String {
     rewritten(stored, &mut |part| {
-        if let ast::Expr::CompoundIdentifier(names) = part
-            && let [_, column] = &mut names[..]
-            && fold(column) == from
-        {
+        if let Some(column) = row_field(part).filter(|column| fold(column) == from) {
             *column = ast::Ident::new(quote_ident(to));
         }
     })

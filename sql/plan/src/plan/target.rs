@@ -9,6 +9,7 @@ use super::binder::{Binder, Typed};
 use super::expression::{Comparison, Expr, Scope};
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
+use super::triggers::BoundTriggers;
 use crate::cast::{Cast, CastContext};
 use crate::catalog::{Column, Index, Table, entry_value};
 use crate::corrections::Semantics;
@@ -39,6 +40,8 @@ pub struct Target {
     pub twins: Option<Twins>,
     /// Whether its checks or those of its domains call user-defined routines.
     pub calls_routines: bool,
+    /// `None` if it has no triggers.
+    pub triggers: Option<Box<BoundTriggers>>,
 }
 
 /// Makes the rows of a table's [`crate::catalog::Successor`].
@@ -225,6 +228,7 @@ impl<'a> Binder<'a> {
     }
 
     pub fn target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
+        let triggers = self.bound_triggers(&table)?;
         let indexes = table.indexes.iter().map(|index| self.bound_index(&table, index)).collect::<Result<_, _>>()?;
         let checks =
             table.checks.iter().map(|check| self.over(&table, Clause::Check).stored_condition(&check.expression));
@@ -237,6 +241,7 @@ impl<'a> Binder<'a> {
         let twins = table.successor.as_ref().map(|successor| {
             let mut new = successor.table(&table);
             new.checks.retain(|check| check.valid);
+            new.triggers.clear();
             let value =
                 self.over(&table, Clause::Generation).stored_value(&successor.using, &new.columns[successor.column])?;
             self.target(Arc::new(new)).map(|target| Twins {
@@ -255,6 +260,7 @@ impl<'a> Binder<'a> {
             checks,
             domain_checks,
             generated,
+            triggers,
             table,
         }))
     }

@@ -20,6 +20,11 @@ fn check_of<'c>(constraint: &Constraint<'c>) -> Option<&'c Check> {
 }
 
 fn constraints<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
+    with_triggers(sources).filter(|(_, constraint)| !matches!(constraint, Constraint::Trigger(_)))
+}
+
+/// Only `pg_constraint` lists constraint triggers.
+fn with_triggers<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
     sources.tables().flat_map(|table| table.constraints().map(move |constraint| (&**table, constraint)))
 }
 
@@ -30,7 +35,8 @@ fn all<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, 
 /// The constraints of tables and the checks of domains.
 fn with_domains<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     let shapes = sources.type_definitions().map(|definition| &definition.shape);
-    all(sources).chain(shapes.flat_map(|shape| shape.constraints().map(move |check| (None, shape, check))))
+    let of_tables = with_triggers(sources).map(|(table, it)| (link_of(sources.catalog, table, &it), table, it));
+    of_tables.chain(shapes.flat_map(|shape| shape.constraints().map(move |check| (None, shape, check))))
 }
 
 fn is_domain(sources: &Sources<'_>, owner: &Table) -> bool {

@@ -2,7 +2,7 @@
 
 use super::relations::number;
 use super::{Definition, Sources, system_table, vector};
-use crate::catalog::{Table, Trigger};
+use crate::catalog::{Table, Trigger, oids};
 use crate::functions::trigger_action;
 use crate::parse::ddl::{Timing, TriggerEvent};
 use crate::types::Extended;
@@ -23,6 +23,10 @@ fn flags(trigger: &Trigger) -> i16 {
 /// `tgargs`: each argument ends with a zero byte.
 fn arguments(trigger: &Trigger) -> Value {
     Value::Bytes(Vec::from_iter(trigger.arguments.iter().flat_map(|text| text.bytes().chain([0]))).into())
+}
+
+fn condition(sources: &Sources<'_>, table: &Table, trigger: &Trigger) -> Option<String> {
+    trigger.condition.as_ref().map(|text| sources.context.deparse_trigger_condition(table, text, false))
 }
 
 /// A row for each event that the standard knows.
@@ -54,7 +58,7 @@ system_table! {
         "tgisinternal" "bool" = false;
         "tgconstrrelid" "oid" = Value::Oid(trigger.referenced.unwrap_or(0));
         "tgconstrindid" "oid" = Value::Oid(0);
-        "tgconstraint" "oid" = Value::Oid(0);
+        "tgconstraint" "oid" = Value::Oid(trigger.constraint.map_or(0, |_| oids::constraint(trigger.id)));
         "tgdeferrable" "bool" = trigger.constraint.is_some_and(|timing| timing != Timing::NotDeferrable);
         "tginitdeferred" "bool" = trigger.constraint == Some(Timing::InitiallyDeferred);
         "tgnargs" "int2" = number(trigger.arguments.len());
@@ -78,7 +82,7 @@ system_table! {
         "event_object_schema" "name" by SchemaName = &*table.schema.name;
         "event_object_table" "name" by OwnerName = table.name.as_str();
         "action_order" "int4" = order(table, trigger, event);
-        "action_condition" "varchar" = trigger.condition.as_ref().map(|text| format!("({text})"));
+        "action_condition" "varchar" = condition(sources, table, trigger);
         "action_statement" "varchar" = trigger_action(sources.context, trigger)?;
         "action_orientation" "varchar" = if trigger.for_each_row { "ROW" } else { "STATEMENT" };
         "action_timing" "varchar" = trigger.time.words();

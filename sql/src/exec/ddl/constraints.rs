@@ -258,7 +258,7 @@ impl Editor<'_> {
     pub(super) async fn validate_constraint(&mut self, id: u32, name: &str) -> Result<(), Error> {
         let mut table = self.table(id);
         match table.find_constraint(name)? {
-            Constraint::Key(_) => return Err(is_not("foreign key or check", &table, name)),
+            Constraint::Key(_) | Constraint::Trigger(_) => return Err(is_not("foreign key or check", &table, name)),
             constraint if constraint.is_valid() => return Ok(()),
             _ => {}
         }

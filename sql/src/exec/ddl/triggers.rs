@@ -1,15 +1,16 @@
 //! CREATE, ALTER and DROP TRIGGER, and enabling triggers. A table keeps its triggers in firing order: by name.
 
 use super::Editor;
+use super::names::admit_constraint;
 use super::routines::written_name;
-use crate::catalog::{Part, Table, Trigger, denied};
+use crate::catalog::{Catalog, Part, Table, Trigger, denied};
 use crate::error::{Error, SqlState};
-use crate::parse::TableName;
 use crate::parse::ddl::{
-    CreateTrigger, RelationKind, RoutineKind, RoutineName, TriggerAction, TriggerEvent, TriggerSelection, TriggerState,
-    TriggerTime,
+    Change, CreateTrigger, RelationKind, RoutineKind, RoutineName, TriggerAction, TriggerEvent, TriggerSelection,
+    TriggerState, TriggerTime,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::parse::{Ddl, TableName};
 
 fn duplicate(table: &Table, name: &str) -> Error {
     Error::new(SqlState::DUPLICATE_OBJECT, format!("trigger \"{name}\" for relation \"{}\" already exists", table.name))
@@ -88,6 +89,9 @@ impl Editor<'_> {
                 if to != name && table.find_trigger(to).is_ok() {
                     return Err(duplicate(&table, to));
                 }
+                if to != name && table.find_trigger(name)?.constraint.is_some() {
+                    admit_constraint(&table, to)?;
+                }
                 table
                     .triggers
                     .iter_mut()
@@ -121,18 +125,7 @@ impl Editor<'_> {
         let condition =
             create.condition.as_ref().map(|text| self.context.binder().trigger_condition_to_store(table, create, text));
         let (condition, uses) = condition.transpose()?.unzip();
-        let function = self.find_routine(&RoutineName {
-            name: create.function.clone(),
-            kind: Some(RoutineKind::Function),
-            parameters: Some(Vec::new()),
-        })?;
-        self.rights.require(&function.acl, Privileges::EXECUTE, ObjectKind::Function, &function.name)?;
-        if !function.returns_trigger() {
-            return Err(Error::new(
-                SqlState::INVALID_OBJECT_DEFINITION,
-                format!("function {} must return type trigger", written_name(&create.function)),
-            ));
-        }
+        let function = self.trigger_function(&create.function)?;
         let mut columns = Vec::new();
         for name in &create.columns {
             let id = table.columns[table.find_column(name)?].id;
@@ -155,6 +148,9 @@ impl Editor<'_> {
             }
             Ok(old) => old.id,
         };
+        if create.constraint.is_some() {
+            admit_constraint(table, name)?;
+        }
         let CreateTrigger { time, events, for_each_row, constraint, old_table, new_table, arguments, .. } =
             create.clone();
         table.triggers.retain(|trigger| trigger.id != id);
@@ -170,7 +166,7 @@ impl Editor<'_> {
             old_table,
             new_table,
             condition,
-            function: function.id,
+            function,
             arguments,
             state: TriggerState::Origin,
         });
@@ -178,7 +174,43 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// ENABLE or DISABLE TRIGGER. Foreign keys are always enforced.
+    /// The id of the function that a new trigger names.
+    fn trigger_function(&self, name: &TableName) -> Result<u32, Error> {
+        let (id, built_in) = Trigger::BUILT_IN_FUNCTION;
+        if name.name == built_in && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog") {
+            return Ok(id);
+        }
+        let function = self.find_routine(&RoutineName {
+            name: name.clone(),
+            kind: Some(RoutineKind::Function),
+            parameters: Some(Vec::new()),
+        })?;
+        self.rights.require(&function.acl, Privileges::EXECUTE, ObjectKind::Function, &function.name)?;
+        if !function.returns_trigger() {
+            let message = format!("function {} must return type trigger", written_name(name));
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        Ok(function.id)
+    }
+
+    /// 55006 if the statement has dropped, emptied or altered a table whose rows are in deferred trigger events.
+    pub(super) fn refuse_pending_events(&self, ddl: &Ddl, before: &Catalog) -> Result<(), Error> {
+        let alters =
+            matches!(ddl.change, Change::AlterTable { .. } | Change::Truncate { .. } | Change::CreateIndex { .. });
+        let pending = self.context.deferred().tables_with_events();
+        for old in pending.into_iter().filter_map(|id| before.table_by_id(id)) {
+            let new = self.context.catalog.table_by_id(old.id);
+            if new.is_none_or(|new| new.columns.len() != old.columns.len() || (alters && new != old)) {
+                let message = format!("cannot {} \"{}\" because it has pending trigger events", ddl.tag, old.name);
+                return Err(
+                    Error::new(SqlState::OBJECT_IN_USE, message).with_hint("Run SET CONSTRAINTS ALL IMMEDIATE first.")
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// ENABLE or DISABLE TRIGGER. ALL includes this table's side of its foreign keys.
     pub(super) fn set_trigger_state(
         &mut self,
         id: u32,
@@ -192,7 +224,12 @@ impl Editor<'_> {
                 return Err(denied(format!("permission denied: table \"{}\" has system triggers", old.name))
                     .with_hint("Use TRIGGER USER."));
             }
-            if state != TriggerState::Origin {
+            let keys = old.foreign_keys.iter().map(|key| key.id).chain(old.references.iter().map(|it| it.foreign_key));
+            if state == TriggerState::Origin {
+                table.disabled_foreign_keys.clear();
+            } else if state == TriggerState::Disabled && self.has_descriptors() {
+                table.disabled_foreign_keys = keys.collect();
+            } else {
                 self.notice("00000", format!("the foreign keys of table \"{}\" are still enforced", old.name));
             }
         }

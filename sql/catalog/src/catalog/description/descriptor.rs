@@ -263,6 +263,7 @@ fn table_message(table: &Table) -> messages::Table {
         policies: table.policies.iter().map(routines::policy_message).collect(),
         row_security: table.row_security,
         forces_row_security: table.forces_row_security,
+        disabled_foreign_keys: table.disabled_foreign_keys.clone(),
         uses: table.uses.iter().map(routines::edge_message).collect(),
     }
 }
@@ -310,6 +311,7 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         policies: read_all(stored.policies, routines::read_policy)?,
         row_security: stored.row_security,
         forces_row_security: stored.forces_row_security,
+        disabled_foreign_keys: stored.disabled_foreign_keys,
         uses: read_all(stored.uses, routines::read_edge)?,
         ..Table::new(0, "")
     })

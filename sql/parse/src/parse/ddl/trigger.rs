@@ -80,7 +80,7 @@ pub enum TriggerState {
 #[derive(Clone, Debug)]
 pub enum TriggerSelection {
     Named(String),
-    /// In PostgreSQL this includes the triggers behind foreign keys.
+    /// This includes the checks and actions of foreign keys.
     All,
     User,
 }

@@ -156,6 +156,8 @@ pub(super) struct Table {
     pub forces_row_security: bool,
     #[prost(message, repeated, tag = "19")]
     pub uses: Vec<EdgeMessage>,
+    #[prost(uint32, repeated, tag = "20")]
+    pub disabled_foreign_keys: Vec<u32>,
 }
 
 /// A column. Its type is in the table's layout.

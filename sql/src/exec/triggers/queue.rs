@@ -1,0 +1,199 @@
+//! The AFTER triggers that wait for the end of a statement, and their transition tables.
+//!
+//! Row events are spooled. They and the transition tables count against the session's memory (53200).
+
+use std::sync::Arc;
+
+use super::{DeferredEvent, call, firing};
+use crate::cancel::{check_interrupt, yield_now};
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::exec::collected::Collected;
+use crate::exec::{BATCH_ROWS, Run};
+use crate::parse::ddl::TriggerEvent;
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// The changes of one kind to one table, by all parts of a statement and its referential actions.
+struct ChangeSet {
+    table: Arc<Table>,
+    event: TriggerEvent,
+    /// The old and the new transition table, where a trigger names one.
+    transitions: [Option<Arc<Vec<Row>>>; 2],
+}
+
+/// The AFTER STATEMENT triggers of one change set.
+struct StatementEvent {
+    /// The number of row events that fire before it.
+    after_rows: usize,
+    set: usize,
+    triggers: Vec<usize>,
+}
+
+/// The queued events of a statement. Triggers are named by their ordinals in their table.
+#[derive(Default)]
+pub(in crate::exec) struct TriggerQueue {
+    sets: Vec<ChangeSet>,
+    /// Each has the old row and the new row as far as they exist, the triggers, and last the index of its set.
+    rows: Collected,
+    row_count: usize,
+    statements: Vec<StatementEvent>,
+}
+
+fn number(index: usize) -> Value {
+    Value::Int64(index as i64)
+}
+
+fn index(value: Option<&Value>) -> Result<usize, Error> {
+    let number = value.and_then(Value::as_i64).ok_or_else(|| Error::internal("a queued trigger event is damaged"))?;
+    Ok(number as usize)
+}
+
+impl TriggerQueue {
+    /// Whether the statement has changed no table with triggers.
+    pub(in crate::exec) fn is_unused(&self) -> bool {
+        self.sets.is_empty()
+    }
+
+    fn find(&self, table: u32, event: TriggerEvent) -> Result<usize, Error> {
+        let found = self.sets.iter().position(|set| set.table.id == table && set.event == event);
+        found.ok_or_else(|| Error::internal("a row changed before the statement's triggers began"))
+    }
+
+    /// Prepares for changes of this kind to this table. Returns whether they are the first.
+    pub(super) fn open(&mut self, table: &Arc<Table>, event: TriggerEvent) -> bool {
+        if self.sets.iter().any(|set| set.table.id == table.id && set.event == event) {
+            return false;
+        }
+        let triggers = || table.triggers.iter().filter(|trigger| trigger.events.contains(&event));
+        let wanted = [triggers().any(|it| it.old_table.is_some()), triggers().any(|it| it.new_table.is_some())];
+        self.sets.push(ChangeSet { table: table.clone(), event, transitions: wanted.map(|it| it.then(Arc::default)) });
+        true
+    }
+
+    pub(super) fn push_row(
+        &mut self,
+        table: u32,
+        event: TriggerEvent,
+        rows: [Option<&[Value]>; 2],
+        triggers: &[usize],
+        run: &Run,
+    ) -> Result<(), Error> {
+        let set = self.find(table, event)?;
+        for (transition, row) in self.sets[set].transitions.iter_mut().zip(rows) {
+            if let (Some(transition), Some(row)) = (transition, row) {
+                Arc::make_mut(transition).push(row.to_vec());
+                quorate_budget::check()?;
+            }
+        }
+        if triggers.is_empty() {
+            return Ok(());
+        }
+        let values = rows.into_iter().flatten().flatten().cloned();
+        self.row_count += 1;
+        self.rows.push(values.chain(triggers.iter().copied().chain([set]).map(number)).collect(), run)
+    }
+
+    /// Statement triggers fire once, after the last part that makes such changes.
+    pub(super) fn push_statement(
+        &mut self,
+        table: u32,
+        event: TriggerEvent,
+        mut triggers: Vec<usize>,
+    ) -> Result<(), Error> {
+        let set = self.find(table, event)?;
+        if let Some(earlier) = self.statements.iter().position(|statement| statement.set == set) {
+            triggers.extend(self.statements.remove(earlier).triggers);
+            triggers.sort_unstable();
+            triggers.dedup();
+        }
+        self.statements.push(StatementEvent { after_rows: self.row_count, set, triggers });
+        Ok(())
+    }
+
+    /// Fires the events in the order in which they were queued. Deferred ones move to the transaction first, so that
+    /// they precede the events that the others cause.
+    pub(in crate::exec) async fn fire(self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let TriggerQueue { sets, rows, statements, .. } = self;
+        let is_deferred: Vec<Vec<bool>> = {
+            let deferred = run.context.deferred();
+            let of_set = |set: &ChangeSet| set.table.triggers.iter().map(|it| deferred.defers_trigger(it)).collect();
+            sets.iter().map(of_set).collect()
+        };
+        let mut batches = rows.into_batches();
+        if is_deferred.iter().flatten().any(|is_deferred| *is_deferred) {
+            batches.inspect(|rows| defer(rows, &sets, &is_deferred, run))?;
+        }
+        let (mut statements, mut fired) = (statements.into_iter().peekable(), 0usize);
+        while let Some(rows) = batches.next_batch()? {
+            for row in rows {
+                while let Some(statement) = statements.next_if(|statement| statement.after_rows == fired) {
+                    sets[statement.set].fire(&statement.triggers, [None, None], run, transaction).await?;
+                }
+                let RowEvent { set, rows, mut triggers } = RowEvent::decode(&row, &sets)?;
+                triggers.retain(|at| !is_deferred[set][*at]);
+                sets[set].fire(&triggers, rows, run, transaction).await?;
+                fired += 1;
+                if fired.is_multiple_of(BATCH_ROWS) {
+                    yield_now().await;
+                }
+            }
+        }
+        for statement in statements {
+            sets[statement.set].fire(&statement.triggers, [None, None], run, transaction).await?;
+        }
+        Ok(())
+    }
+}
+
+struct RowEvent<'r> {
+    set: usize,
+    rows: [Option<&'r [Value]>; 2],
+    triggers: Vec<usize>,
+}
+
+impl<'r> RowEvent<'r> {
+    fn decode(row: &'r [Value], sets: &[ChangeSet]) -> Result<RowEvent<'r>, Error> {
+        let set = index(row.last())?;
+        let (ChangeSet { table, event, .. }, mut rest) = (&sets[set], &row[..row.len() - 1]);
+        let rows = [TriggerEvent::Insert, TriggerEvent::Delete].map(|without| {
+            let (taken, after) = rest.split_at(if *event == without { 0 } else { table.columns.len() });
+            rest = after;
+            (*event != without).then_some(taken)
+        });
+        Ok(RowEvent { set, rows, triggers: rest.iter().map(|at| index(Some(at))).collect::<Result<_, _>>()? })
+    }
+}
+
+fn defer(rows: &[Row], sets: &[ChangeSet], is_deferred: &[Vec<bool>], run: &Run) -> Result<(), Error> {
+    check_interrupt()?;
+    for row in rows {
+        let RowEvent { set, rows, triggers } = RowEvent::decode(row, sets)?;
+        let ChangeSet { table, event, .. } = &sets[set];
+        for at in triggers.into_iter().filter(|at| is_deferred[set][*at]) {
+            run.context.deferred().keep_event(DeferredEvent::new(table, &table.triggers[at], *event, rows))?;
+        }
+        quorate_budget::check()?;
+    }
+    Ok(())
+}
+
+impl ChangeSet {
+    async fn fire(
+        &self,
+        triggers: &[usize],
+        [old, new]: [Option<&[Value]>; 2],
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        for at in triggers {
+            check_interrupt()?;
+            let trigger = &self.table.triggers[*at];
+            let mut firing = firing(&self.table, trigger, self.event, old, new);
+            firing.old_table = trigger.old_table.as_ref().and(self.transitions[0].clone());
+            firing.new_table = trigger.new_table.as_ref().and(self.transitions[1].clone());
+            call(firing, run, transaction).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! The triggers of TRUNCATE. They fire around the DDL, so that their statements meet no half-edited catalog.
+
+use std::sync::Arc;
+
+use super::{TriggerQueue, Triggers};
+use crate::catalog::{Catalog, Table, Trigger};
+use crate::context::EvalContext as _;
+use crate::error::Error;
+use crate::exec::Run;
+use crate::parse::ddl::{Change, TriggerEvent};
+use crate::parse::privileges::Privileges;
+use crate::plan::names::find_table;
+use crate::storage::Transaction;
+
+/// The tables with TRUNCATE triggers that a statement empties, in its order. `None` if the DDL will fail.
+fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option<Vec<Arc<Table>>> {
+    let Change::Truncate { names, cascade, .. } = change else { return None };
+    let (rights, mut tables) = (run.context.rights().ok()?, Vec::<Arc<Table>>::new());
+    for name in names {
+        let table = find_table(catalog, &run.context, name).ok()?;
+        if tables.iter().all(|known| known.id != table.id) {
+            tables.push(table.clone());
+        }
+    }
+    let mut done = 0;
+    while let Some(table) = tables.get(done).cloned() {
+        if table.view.is_some() || !rights.has(&table.acl, Privileges::TRUNCATE, |_| false) {
+            return None;
+        }
+        for reference in &table.references {
+            if tables.iter().all(|known| known.id != reference.child) {
+                tables.push(catalog.table_by_id(reference.child).filter(|_| *cascade)?.clone());
+            }
+        }
+        done += 1;
+    }
+    tables.retain(|table| truncate_triggers(table).next().is_some());
+    Some(tables)
+}
+
+fn truncate_triggers(table: &Table) -> impl Iterator<Item = &Trigger> {
+    table.triggers.iter().filter(|trigger| trigger.events.contains(&TriggerEvent::Truncate))
+}
+
+/// A TRUNCATE whose BEFORE triggers have fired.
+pub(in crate::exec) struct Truncation {
+    tables: Vec<Arc<Table>>,
+    queue: TriggerQueue,
+}
+
+impl Truncation {
+    /// Fires the BEFORE triggers, and queues the AFTER triggers.
+    pub(in crate::exec) async fn begin(
+        change: &Change,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Truncation, Error> {
+        let tables = tables_with_triggers(change, &run.context.catalog, run).unwrap_or_default();
+        let mut queue = TriggerQueue::default();
+        for table in &tables {
+            let target = run.context.binder().target(table.clone())?;
+            let Some(mut triggers) = Triggers::of(&target, &[TriggerEvent::Truncate], &run.context) else { continue };
+            triggers.queue = queue;
+            triggers.begin(run, transaction).await?;
+            queue = triggers.end(run, transaction).await?;
+        }
+        Ok(Truncation { tables, queue })
+    }
+
+    /// Fires the AFTER triggers. 40001 if the DDL, which uses the newest catalog, has met other triggers.
+    pub(in crate::exec) async fn end(
+        self,
+        change: &Change,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let catalog = transaction.catalog().await?;
+        let emptied = tables_with_triggers(change, &catalog, run).unwrap_or_default();
+        let all = |tables: &[Arc<Table>]| Vec::from_iter(tables.iter().flat_map(|it| truncate_triggers(it)).cloned());
+        if all(&emptied) != all(&self.tables) {
+            return Err(Error::retry("the triggers of a table were changed by a concurrent transaction"));
+        }
+        self.queue.fire(run, transaction).await
+    }
+}
