@@ -162,6 +162,9 @@ pub struct Table {
     pub row_security: bool,
     #[serde(skip)]
     pub forces_row_security: bool,
+    /// The foreign keys that changes of this table neither check nor act on, after DISABLE TRIGGER ALL.
+    #[serde(skip)]
+    pub disabled_foreign_keys: Vec<u32>,
     /// The dependency edges that only binding reveals, by the part that they start at. See [`Table::set_uses`].
     #[serde(skip)]
     pub uses: Vec<(Part, Address)>,

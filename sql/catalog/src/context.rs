@@ -118,6 +118,10 @@ pub trait EvalContext: Send + Sync {
     }
     /// The process id that was reported to the client.
     fn backend_pid(&self) -> i32;
+    /// `pg_trigger_depth()`.
+    fn trigger_depth(&self) -> u32 {
+        0
+    }
     /// What `version()` says.
     fn version(&self) -> String {
         format!("PostgreSQL 15.0 (Quorate {})", env!("CARGO_PKG_VERSION"))
@@ -155,6 +159,11 @@ pub trait EvalContext: Send + Sync {
     /// The query of a view as `pg_get_viewdef` prints it; lists are wrapped at `width`.
     fn view_definition(&self, _view: &Table, _pretty: bool, _width: Option<usize>) -> Option<String> {
         None
+    }
+    /// As [`EvalContext::deparse`], for WHEN of a trigger.
+    fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> String {
+        let _ = (table, pretty);
+        text.to_owned()
     }
     /// The newest semantics that every binary in the grid implements.
     fn grid_semantics(&self) -> Semantics {

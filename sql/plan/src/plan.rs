@@ -31,6 +31,7 @@ pub mod select;
 pub mod series;
 pub mod system_lookup;
 pub mod target;
+pub mod triggers;
 pub mod upsert;
 pub mod values;
 pub mod variables;

@@ -233,6 +233,10 @@ impl EvalContext for StatementContext {
         self.identity.process_id
     }
 
+    fn trigger_depth(&self) -> u32 {
+        self.nesting.trigger_depth
+    }
+
     fn version(&self) -> String {
         format!("PostgreSQL {SERVER_VERSION} on {}-{}", std::env::consts::ARCH, std::env::consts::OS)
     }
@@ -298,6 +302,11 @@ impl EvalContext for StatementContext {
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
         let text = self.binder().with_visible_names(text);
         self.binder().deparse(table, &text, ty, pretty).unwrap_or(text)
+    }
+
+    fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> String {
+        let text = self.binder().with_visible_names(text);
+        self.binder().deparse_trigger_condition(table, &text, pretty).unwrap_or_else(|| format!("({text})"))
     }
 
     fn view_definition(&self, view: &Table, pretty: bool, width: Option<usize>) -> Option<String> {

@@ -63,6 +63,7 @@ pub(crate) async fn run(
     let mut editor =
         Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
     editor.lock_targets(&ddl.change).await?;
+    let before = editor.catalog();
     if let Some(kind) = ddl.altered_view_kind() {
         editor.require_kind(kind, &ddl.change)?;
     }
@@ -104,6 +105,7 @@ pub(crate) async fn run(
         Change::CreateView(create) => Box::pin(editor.create_view(create)).await?,
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }
+    editor.refuse_pending_events(ddl, &before)?;
     editor.publish().await?;
     Ok(editor.build)
 }

@@ -1,6 +1,7 @@
 //! The entry to DDL. It finds out whether a statement concerns temporary objects, and tells the transaction, which
 //! then takes ids from the session and leaves the stored catalog alone.
 
+use super::triggers::truncate::Truncation;
 use super::{Build, Run, StatementContext, create_as, ddl};
 use crate::answer::{CommandTag, Notice};
 use crate::catalog::temporary::{SCHEMA_ID, moved_across};
@@ -35,6 +36,10 @@ pub(crate) async fn run(
     } else {
         scope_of_existing(&statement.change, context)?
     };
+    let truncation = match &statement.change {
+        Change::Truncate { .. } => Some(Box::pin(Truncation::begin(&statement.change, run, transaction)).await?),
+        _ => None,
+    };
     store.set_scope(scope);
     let result = match (&statement.change, &run.plan.table_query) {
         (Change::CreateTable(create), Some(query)) => {
@@ -50,6 +55,9 @@ pub(crate) async fn run(
     };
     store.set_scope(DdlScope::default());
     store.collect_garbage();
+    if let (Some(truncation), Ok(_)) = (truncation, &result) {
+        Box::pin(truncation.end(&statement.change, run, transaction)).await?;
+    }
     result
 }
 

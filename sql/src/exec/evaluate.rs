@@ -237,7 +237,7 @@ impl StoredEvaluator {
 }
 
 /// The execution of a trivial query in `context`.
-fn execution_in(context: &StatementContext) -> Result<Run, Error> {
+pub(super) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
     Ok(Run {
         plan: Arc::new(Plan::new(&parsed[0], &context.catalog, context, &[], &[])?),

@@ -7,33 +7,15 @@
 //! Every part runs once and to completion, and reads as of the mark. A locking read skips rows that another part has
 //! changed, so no row changes twice.
 
-use super::integrity::Obligations;
 use super::merge::merge;
 use super::write::{Written, change, insert};
-use super::{Run, SelectStream};
+use super::{Run, SelectStream, StatementEnd};
 use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::plan::Body;
 use crate::plan::binder::Prerequisite;
 use crate::plan::expression::Slot;
 use crate::storage::{Database, Transaction, WriteMark};
-
-/// The work that the parts of a statement leave for its end.
-#[derive(Default)]
-pub struct StatementEnd {
-    /// By table id.
-    pub(super) checks: Vec<(u32, Obligations)>,
-}
-
-impl StatementEnd {
-    /// Carries out referential actions and checks foreign keys. No mark may be in effect.
-    pub(super) async fn finish(self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        if self.checks.is_empty() {
-            return Ok(());
-        }
-        Box::pin(Obligations::settle_all(self.checks, &run.context, transaction)).await
-    }
-}
 
 /// Keeps a mark in effect until it is dropped, also by an error or a cancellation.
 struct Marked<'a> {
@@ -71,6 +53,7 @@ pub async fn run_parts(
 ) -> Result<Written, Error> {
     let (plan, mut end) = (run.plan.clone(), StatementEnd::default());
     let marked = Marked::new(transaction, plan.shared_storage.as_deref().unwrap_or_default());
+    super::triggers::begin_statement(&plan.body, &mut end.queue, run, marked.transaction).await?;
     let mut unread = Vec::new();
     for prerequisite in &plan.prerequisites {
         let slot = match prerequisite {

@@ -34,6 +34,7 @@ impl Table {
             policies: Vec::new(),
             row_security: false,
             forces_row_security: false,
+            disabled_foreign_keys: Vec::new(),
             uses: Vec::new(),
         }
     }

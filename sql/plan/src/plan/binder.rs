@@ -115,6 +115,8 @@ pub struct Binder<'a> {
     /// With `variables`: the variable behind each parameter.
     pub(super) used_variables: Vec<UsedVariable>,
     pub(super) used_relations: Vec<UsedRelation>,
+    /// The columns that SET clauses have named since the last [`Binder::target`], if their table has triggers.
+    pub(super) assigned_columns: std::cell::RefCell<Vec<usize>>,
     pub(super) names: NameLookups,
     pub(super) views: super::views::ViewState,
     /// Whether the answer shows what is in the catalog.
@@ -172,6 +174,7 @@ impl<'a> Binder<'a> {
             variables: None,
             used_variables: Vec::new(),
             used_relations: Vec::new(),
+            assigned_columns: Default::default(),
             names: NameLookups::default(),
             views: Default::default(),
             shows_catalog: false,

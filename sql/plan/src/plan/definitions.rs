@@ -1,9 +1,6 @@
 //! Binds the expressions in the definitions of routines, triggers and policies, and tells which objects they use.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
-
-use sqlparser::ast;
 
 use super::binder::Binder;
 use super::expression::Expr;
@@ -96,9 +93,7 @@ impl Binder<'_> {
         if stored::has_subquery(text) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in trigger WHEN condition"));
         }
-        self.level =
-            super::level::Level::new(Some(Relation::of_table(table, Some("old".to_owned()))), Clause::TriggerCondition);
-        self.level.relations.push(Relation::of_table(table, Some("new".to_owned())));
+        self.level = super::triggers::trigger_level(table);
         let typed = self.stored(text)?;
         self.condition(typed, "WHEN")
     }
@@ -135,13 +130,7 @@ impl Binder<'_> {
             }
             uses = binder.uses_with_columns(table);
             // A whole row adapts to the columns that the table has.
-            let mut named = BTreeSet::new();
-            let _ = ast::visit_expressions(&parse_expression(text)?, |part| {
-                if let ast::Expr::CompoundIdentifier(parts) = part {
-                    named.extend(parts.last().map(crate::parse::fold));
-                }
-                ControlFlow::<()>::Continue(())
-            });
+            let named = stored::row_fields(text);
             uses.retain(|used| match used.part {
                 Part::Column(id) => named.contains(&table.column_by_id(id).name),
                 _ => true,

@@ -9,6 +9,7 @@ use super::binder::{Binder, Typed};
 use super::expression::Expr;
 use super::name_scope::Clause;
 use super::operators::{binary_operator, like_operator, unnested};
+use super::records::row_items;
 use super::views::print::Layout;
 use crate::catalog::Table;
 use crate::format::{FormatSettings, decode_text, to_text};
@@ -57,6 +58,15 @@ impl Binder<'_> {
             _ => printer.piece(&expr),
         };
         Some(printer.within(piece?, Rank::Loose))
+    }
+
+    /// See [`crate::context::EvalContext::deparse_trigger_condition`].
+    pub fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> Option<String> {
+        let mut binder = self.over(table, Clause::TriggerCondition);
+        binder.level = super::triggers::trigger_level(table);
+        let mut printer = Printer { binder, pretty, layout: None, is_of_domain: false, depth: 0 };
+        let piece = printer.converted(&parse_expression(text).ok()?, &Type::Bool)?;
+        Some(printer.within(piece, Rank::Loose))
     }
 }
 
@@ -159,7 +169,20 @@ impl Printer<'_> {
                 Rank::Atom,
             ));
         }
+        let is_of_trigger = self.binder.level.scope.clause == Clause::TriggerCondition;
         Some(match (expr, &bound) {
+            (E::CompoundIdentifier(parts), Expr::Column(_)) if is_of_trigger => {
+                (Vec::from_iter(parts.iter().map(|part| quote_ident(&fold(part)))).join("."), Rank::Atom)
+            }
+            (E::QualifiedWildcard(name, _), _) if is_of_trigger => {
+                (format!("{}.*", fold(name.0.last()?.as_ident()?)), Rank::Atom)
+            }
+            (E::Identifier(name), _) if is_of_trigger && ty.is_record() => (format!("{}.*", fold(name)), Rank::Atom),
+            (E::IsDistinctFrom(left, right), _) if is_of_trigger => self.distinct(left, right)?,
+            (E::IsNotDistinctFrom(left, right), _) if is_of_trigger => {
+                let piece = self.distinct(left, right)?;
+                (format!("NOT {}", self.within(piece, Rank::Operator)), Rank::And)
+            }
             (E::Identifier(_), Expr::Column(_)) if self.is_of_domain => ("VALUE".to_owned(), Rank::Atom),
             (E::Identifier(name), Expr::Column(_)) => (quote_ident(&fold(name)), Rank::Atom),
             (E::Value(_) | E::Interval(_) | E::UnaryOp { .. }, Expr::Constant(value)) => {
@@ -233,6 +256,31 @@ impl Printer<'_> {
             _ => (Rank::Operator, Rank::Atom, Rank::Atom),
         };
         Some((format!("{} {} {}", self.within(left, on_left), op.symbol(), self.within(right, on_right)), rank))
+    }
+
+    /// IS DISTINCT FROM. PostgreSQL compares two row constructors field by field.
+    fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> Option<Piece> {
+        let is_plain = |items: &[ast::Expr]| !items.iter().any(|it| matches!(it, ast::Expr::QualifiedWildcard(..)));
+        if let (Some(left), Some(right)) = (row_items(left), row_items(right))
+            && left.len() > 1
+            && is_plain(&left)
+            && is_plain(&right)
+        {
+            let pairs = left
+                .iter()
+                .zip(right.iter())
+                .map(|(left, right)| self.distinct(left, right).map(|piece| self.within(piece, Rank::Or)));
+            return Some((pairs.collect::<Option<Vec<_>>>()?.join(" OR "), Rank::Or));
+        }
+        let (left_type, right_type) = (self.bind(left)?.ty, self.bind(right)?.ty);
+        let (left, right) = if left_type.is_record() || right_type.is_record() {
+            (self.piece(left)?, self.piece(right)?)
+        } else {
+            let equal = resolve_binary(BinaryOp::Equal, &left_type, &right_type).ok()?;
+            (self.converted(left, &operand_type(&equal.left))?, self.converted(right, &operand_type(&equal.right))?)
+        };
+        let (left, right) = (self.within(left, Rank::Atom), self.within(right, Rank::Atom));
+        Some((format!("{left} IS DISTINCT FROM {right}"), Rank::Operator))
     }
 
     fn among(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Option<Piece> {

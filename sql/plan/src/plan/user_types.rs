@@ -5,6 +5,7 @@ use sqlparser::ast;
 use super::binder::{Binder, Typed};
 use super::domains::Declaration;
 use super::name_scope::Clause;
+use super::triggers::trigger_level;
 use crate::cast::CastContext;
 use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
 use crate::error::{Error, SqlState};
@@ -154,10 +155,11 @@ impl<'a> Binder<'a> {
     /// Any error from binding the stored expressions.
     pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
         let old = table.clone();
-        let rewrite = |text: &mut String, ty: Option<&Type>| -> Result<(), Error> {
+        let of_table = || self.over(&old, Clause::Check).level;
+        let rewrite = |text: &mut String, ty: Option<&Type>, level| -> Result<(), Error> {
             let positions = Positions::new(text);
             let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
-            binder.level = self.over(&old, Clause::Check).level;
+            binder.level = level;
             (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
             let typed = binder.stored(text)?;
             ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
@@ -170,16 +172,19 @@ impl<'a> Binder<'a> {
             Ok(())
         };
         for column in &mut table.columns {
-            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty)))?;
+            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty), of_table()))?;
         }
         for index in &mut table.indexes {
             for key in &mut index.keys {
                 if let Indexed::Expression(text) = &mut key.indexed {
-                    rewrite(text, None)?;
+                    rewrite(text, None, of_table())?;
                 }
             }
-            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None))?;
+            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None, of_table()))?;
         }
-        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None))
+        for text in table.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
+            rewrite(text, None, trigger_level(&old))?;
+        }
+        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None, of_table()))
     }
 }

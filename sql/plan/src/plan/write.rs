@@ -454,6 +454,7 @@ impl Binder<'_> {
         }
         let changed: Vec<usize> = last_targets.iter().flatten().map(|target| target.column).collect();
         self.need_columns(table, Privileges::UPDATE, &changed);
+        self.note_assigned(table, &changed);
         Ok(new_row)
     }
 
@@ -482,7 +483,7 @@ impl Binder<'_> {
 
     /// The relations that rows are changed by the help of.
     fn others(&mut self, table: &Arc<Table>, from: &[ast::TableWithJoins]) -> Result<Others, Error> {
-        let mut sources = vec![Source::Table(Box::new(Access::everything(table.clone())))];
+        let mut sources = vec![self.stored_source(table, None)?];
         let mut tree = Some(FromTree::Relation(0));
         self.join_all(from, &mut sources, &mut tree)?;
         Ok(Others { sources, tree })
@@ -498,7 +499,7 @@ impl Binder<'_> {
         returning: Option<Returning>,
     ) -> Result<ChangePlan, Error> {
         let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
-        let key = table.primary_key.is_none().then(|| self.level.key_place(0));
+        let key = (table.primary_key.is_none() && table.has_storage()).then(|| self.level.key_place(0));
         let mut filter = conjuncts(filter);
         filter.iter_mut().for_each(|condition| self.as_join(condition));
         let (node, layout) = self.join_tree(others.sources, others.tree, filter)?;
@@ -577,6 +578,7 @@ impl Binder<'_> {
         let of_rows = |expr: &Expr| expr.is_relational() || (has_calls && expr.calls_routine());
         if others.sources.len() > 1
             || self.level.uses_key()
+            || !table.has_storage()
             || filter.iter().chain(new_row.iter().flatten()).any(of_rows)
             || returning.iter().flat_map(|it| &it.output).any(of_rows)
         {
@@ -612,7 +614,7 @@ impl Binder<'_> {
         options: &CopyOptions,
     ) -> Result<CopyInPlan, Error> {
         let table = self.writable(name)?;
-        if table.view.is_some() {
+        if table.view.is_some() && !table.has_instead_trigger(TriggerEvent::Insert) {
             let message = format!("cannot copy to {} \"{}\"", table.kind().word(), table.name);
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }

@@ -233,6 +233,12 @@ impl Editor<'_> {
         if let Constraint::Key(index) = table.find_constraint(from)? {
             return self.rename_index(index.id, to);
         }
+        if let Constraint::Trigger(_) = table.find_constraint(from)? {
+            return Err(Error::unsupported(
+                "RENAME CONSTRAINT for a constraint trigger",
+                "Use ALTER TRIGGER ... RENAME.",
+            ));
+        }
         admit_constraint(&table, to)?;
         let names = table
             .checks

@@ -15,6 +15,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("user() -> name", system::current_user).stable(),
     function("session_user() -> name", system::session_user).stable(),
     function("pg_backend_pid() -> int4", system::backend_pid).stable(),
+    function("pg_trigger_depth() -> int4", system::trigger_depth).stable(),
     function("current_setting(text) -> text", system::current_setting).stable(),
     function("current_setting(text, bool) -> text", system::current_setting).stable(),
     function("set_config(text, text, bool) -> text", system::set_config).volatile(),

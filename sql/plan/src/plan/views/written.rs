@@ -186,6 +186,9 @@ impl Binder<'_> {
         view: &Arc<Table>,
         event: Option<TriggerEvent>,
     ) -> Result<Arc<Table>, Error> {
+        if event.is_some_and(|event| view.has_instead_trigger(event)) {
+            return Ok(view.clone());
+        }
         let mut written = self.resolve_view(view, event)?;
         let base = Arc::new(Table::clone(&written.base));
         written.base = base.clone();
@@ -202,14 +205,12 @@ impl Binder<'_> {
         let role = self.views.checked_as.clone();
         let layer =
             |positions, conditions| Layer { table: table.clone(), role, positions, read: Vec::new(), conditions };
-        let Some(view) = &table.view else {
+        // A view with an INSTEAD OF trigger takes the place of the base table.
+        let Some(view) = table.view.as_ref().filter(|_| !event.is_some_and(|it| table.has_instead_trigger(it))) else {
             let all = 0..table.columns.len();
             let (values, positions) = (all.clone().map(Expr::Column).collect(), all.map(Some).collect());
             return Ok(WrittenView { layers: vec![layer(positions, Vec::new())], base: table.clone(), values, event });
         };
-        if event.is_some_and(|event| table.has_instead_trigger(event)) {
-            return Err(Error::unsupported("writing to a view with an INSTEAD OF trigger", ""));
-        }
         let assigns = matches!(event, Some(TriggerEvent::Insert | TriggerEvent::Update));
         if let Some(reason) = view.updatability.obstacle(assigns) {
             return Err(not_updatable(table, event, reason));

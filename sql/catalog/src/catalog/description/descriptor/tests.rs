@@ -140,6 +140,7 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
         .into(),
     );
     (table.row_security, table.forces_row_security) = rng.random();
+    table.disabled_foreign_keys = vec![rng.random()];
     for part in [Part::Query, Part::Trigger(rng.random()), Part::Policy(rng.random())] {
         table.set_uses(part, [Address { object: rng.random(), part: Part::Column(3) }]);
     }
