@@ -32,6 +32,7 @@ pub mod series;
 pub mod sql_routine;
 pub mod system_lookup;
 pub mod target;
+pub mod triggers;
 pub mod upsert;
 pub mod values;
 pub mod variables;

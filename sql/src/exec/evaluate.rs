@@ -234,7 +234,7 @@ impl StoredEvaluator {
 }
 
 /// The execution of a trivial query in `context`.
-fn execution_in(context: &StatementContext) -> Result<Run, Error> {
+pub(super) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
     let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[])?;
     Ok(Run::within(Arc::new(plan), context.clone(), Vec::new()))

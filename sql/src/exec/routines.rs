@@ -7,10 +7,11 @@ mod cursors;
 mod invocation;
 mod nested;
 mod no_tables;
-mod plpgsql;
+pub(super) mod plpgsql;
 mod read_points;
 mod session_statements;
 mod sql_body;
+pub(super) mod trigger_call;
 mod state;
 
 use std::pin::{Pin, pin};
