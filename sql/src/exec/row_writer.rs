@@ -203,6 +203,9 @@ impl RowWriter {
             if self.to_check.is_multiple_of(CHUNK_ROWS) {
                 self.inserted.write(table, transaction).await?;
             }
+            if self.to_check == 0 && context.nesting.in_subtransaction {
+                self.to_check = CHECKED_ROWS;
+            }
         }
         // What is held back could not be seen by it.
         if self.obligations.are_many() && self.moved.bytes == 0 {

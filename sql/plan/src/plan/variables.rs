@@ -9,6 +9,7 @@ use sqlparser::ast;
 
 use super::Body;
 use super::binder::{Binder, Prerequisite, Typed};
+use super::domains::Declaration;
 use super::expression::Expr;
 use super::level::Relation;
 use super::routine_result::ResultType;
@@ -28,6 +29,10 @@ pub trait Variables: Sync {
     fn resolve(&self, parts: &[String]) -> Option<(usize, usize)>;
     /// The present type. For a record this includes its fields, unless it has not been assigned.
     fn ty(&self, slot: usize) -> Type;
+    /// The id of its domain, if it is declared with one.
+    fn domain(&self, _slot: usize) -> Option<u32> {
+        None
+    }
     /// The present value.
     fn value(&self, slot: usize) -> Value;
     /// A field of a record, by its ordinal.
@@ -217,13 +222,15 @@ impl<'a> Binder<'a> {
 
     fn variable(&mut self, used: UsedVariable) -> Typed {
         let ty = used.field.zip(used.ty.fields()).map_or(&used.ty, |(ordinal, fields)| &fields[ordinal].ty).clone();
+        let domain = self.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
         let known = self.used_variables.iter().position(|known| *known == used);
         let number = known.unwrap_or(self.used_variables.len());
         if known.is_none() {
             self.used_variables.push(used);
             self.parameters.push(Some(ty.clone()));
         }
-        Typed::new(Expr::Parameter(number), ty)
+        let declaration = domain.map_or(Declaration::Unknown, Declaration::Domain);
+        Typed { declaration, ..Typed::new(Expr::Parameter(number), ty) }
     }
 
     fn find_record(&self, name: &ast::ObjectName) -> Option<UsedVariable> {
