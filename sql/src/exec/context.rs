@@ -400,6 +400,15 @@ impl StatementContext {
         &self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
     ) -> Result<View, Error> {
+        let change = |settings: &mut Settings| {
+            let was_deferrable = settings.modes().deferrable;
+            change(settings)?;
+            if settings.modes().deferrable == was_deferrable {
+                return Ok(());
+            }
+            let message = "SET TRANSACTION [NOT] DEFERRABLE must be called before any query";
+            Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+        };
         self.top_level.settings.change(change, |old, new| {
             let name = if new.authorization() != old.authorization() {
                 "session_authorization"

@@ -4,6 +4,7 @@
 //! each SQL statement back to the invocation. Commit and retry stay with the top-level statement.
 
 mod cursors;
+mod fewer_yields;
 mod invocation;
 mod nested;
 mod no_tables;
@@ -26,6 +27,8 @@ pub(crate) use no_tables::NoTables;
 pub(crate) use read_points::ReadPoint;
 pub(crate) use state::{Nesting, RoutineState, TopLevel};
 
+use fewer_yields::with_fewer_yields;
+
 use super::{Run, StatementContext, evaluate};
 use crate::cancel::check_interrupt;
 use crate::context::{EvalContext as _, RoutineCall};
@@ -38,6 +41,8 @@ use crate::value::{Row, Value};
 /// The stack that one level of nesting may use. It may parse and plan a statement.
 const STACK_RESERVE: usize = 1536 << 10;
 const STACK_SEGMENT: usize = 8 << 20;
+/// Up to this many levels, it costs little to poll through all of them again after each yield.
+const SHALLOW_DEPTH: u32 = 4;
 
 /// Runs a routine. Returns its value, or the rows of a set.
 pub(crate) fn call<'a>(
@@ -46,7 +51,8 @@ pub(crate) fn call<'a>(
     run: &'a Run,
     transaction: &'a mut dyn Transaction,
 ) -> BoxFuture<'a, Result<Vec<Value>, Error>> {
-    on_growing_stack(invoke(call, arguments, &run.context, transaction).boxed()).boxed()
+    let work = on_growing_stack(invoke(call, arguments, &run.context, transaction).boxed()).boxed();
+    if run.context.nesting.depth < SHALLOW_DEPTH { work } else { with_fewer_yields(work).boxed() }
 }
 
 /// As [`call`], where nothing can be awaited. A statement that uses a table fails with 0A000.
