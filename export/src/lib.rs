@@ -19,9 +19,10 @@ pub use files::Format;
 use tables::{Table, quoted};
 
 /// Whatever the database's sessions begin with, files are the same, and long work is not cut short.
+/// A table whose policies would hide rows is an error.
 const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET IntervalStyle = postgres; SET bytea_output = hex; \
     SET extra_float_digits = 1; SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0; \
-    SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0";
+    SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0; SET row_security = off";
 
 /// Why nothing was exported or imported. The texts are for operators.
 #[derive(Debug, thiserror::Error)]

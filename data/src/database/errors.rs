@@ -109,7 +109,9 @@ pub fn recovering() -> Error {
 fn describe(key: &[u8], catalog: &Catalog) -> String {
     if let Some(table) = catalog.table_of_key(key) {
         let shown = |key| format!("table \"{}\" {key}", table.display_name());
-        return table.show_key(key).map_or_else(|| format!("rows of table \"{}\"", table.display_name()), shown);
+        // The key may be that of a row which a policy hides from the user.
+        let key = table.show_key(key).filter(|_| !table.row_security);
+        return key.map_or_else(|| format!("rows of table \"{}\"", table.display_name()), shown);
     }
     match table_of_key(key).and_then(|id| catalog.relation_name(id)) {
         Some(name) => format!("the definition of \"{name}\""),

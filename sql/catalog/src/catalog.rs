@@ -53,7 +53,7 @@ pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};
 pub use outdated::{OutdatedKind, OutdatedObject};
 pub use pinned::{PinnedColumn, PinnedLiteral, PinnedName, PinnedNames};
-pub use policy::Policy;
+pub use policy::{Policy, PolicyCondition};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
 pub use roles::{denied, no_role};
 pub use routine::{Estimate, Routine, RoutineParameter, SignatureType};

@@ -156,6 +156,10 @@ pub trait EvalContext: Send + Sync {
     fn view_definition(&self, _view: &Table, _pretty: bool, _width: Option<usize>) -> Option<String> {
         None
     }
+    /// A condition of a policy as `pg_policies` prints it.
+    fn policy_definition(&self, _table: &Table, _condition: &crate::catalog::PolicyCondition) -> Option<String> {
+        None
+    }
     /// The newest semantics that every binary in the grid implements.
     fn grid_semantics(&self) -> Semantics {
         Semantics::CURRENT

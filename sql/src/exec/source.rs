@@ -257,6 +257,9 @@ impl TableReader {
                 "Historical rows are read-only and cannot be locked.",
             ));
         }
+        if !access.policies.is_empty() {
+            return Err(Error::internal("the policies of a table were not planned"));
+        }
         let is_whole = access.path.is_full_scan();
         let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };
         run.context.count(&access.table, used);

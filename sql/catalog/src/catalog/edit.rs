@@ -49,12 +49,7 @@ impl Table {
         });
         let defaults = self.columns.iter_mut().filter_map(|column| column.default.as_mut());
         let conditions = self.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut());
-        let of_policies = self.policies.iter_mut().flat_map(|policy| policy.using.iter_mut().chain(&mut policy.check));
-        defaults
-            .chain(self.checks.iter_mut().map(|check| &mut check.expression))
-            .chain(of_indexes)
-            .chain(conditions)
-            .chain(of_policies)
+        defaults.chain(self.checks.iter_mut().map(|check| &mut check.expression)).chain(of_indexes).chain(conditions)
     }
 
     /// The positions of the columns of DISTRIBUTE BY HASH; 42P16 unless they are part of the primary key.

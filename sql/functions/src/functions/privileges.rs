@@ -79,6 +79,13 @@ pub(super) fn on_table(context: Context<'_>, a: &[Value]) -> Result<Value, Error
     })
 }
 
+/// `row_security_active(table)`
+pub(super) fn row_security_active(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    let (id, rights) = (relation_oid(context, &a[0])?, context.rights()?);
+    let table = context.catalog().and_then(|catalog| catalog.table_by_id(id));
+    Ok(Value::Bool(table.is_some_and(|table| table.enforces_policies(&rights))))
+}
+
 pub(super) fn on_sequence(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
     ask(context, a, |rights, catalog, [name, list]| {
         on_relation((context, rights, catalog), (ObjectKind::Sequence, name), list, |_| false)

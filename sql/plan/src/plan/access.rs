@@ -41,6 +41,8 @@ pub struct Access {
     pub limited: bool,
     /// It is read as it was then, not by the statement's transaction.
     pub past: Option<Arc<dyn Past>>,
+    /// The conditions of row-level security, over whole rows. The optimizer moves them into the filter.
+    pub policies: Vec<Expr>,
 }
 
 /// The way to the rows.
@@ -147,6 +149,7 @@ impl Access {
             lock: None,
             limited: false,
             past: None,
+            policies: Vec::new(),
         }
     }
 

@@ -71,7 +71,7 @@ impl Binder<'_> {
         if let Some(used) = self.used_statistics.iter().find(|used| used.table.id == table.id) {
             return used.statistics.clone();
         }
-        let statistics = self.context.table_statistics(table);
+        let statistics = super::row_security::visible_statistics(self.context, table);
         self.used_statistics.push(UsedStatistics { table: table.clone(), statistics: statistics.clone() });
         statistics
     }

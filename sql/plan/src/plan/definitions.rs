@@ -1,4 +1,4 @@
-//! Binds the expressions in the definitions of routines, triggers and policies, and tells which objects they use.
+//! Binds the expressions in the definitions of routines and triggers, and tells which objects they use.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -149,36 +149,5 @@ impl Binder<'_> {
             Ok(())
         })?;
         Ok((stored, uses))
-    }
-
-    /// Binds USING or WITH CHECK over the rows of `table`.
-    fn policy_condition(&mut self, table: &Table, text: &str) -> Result<Expr, Error> {
-        self.level = super::level::Level::new(Some(Relation::of_table(table, None)), Clause::Policy);
-        let mut parsed = parse_expression(text)?;
-        self.pin_relations(&mut parsed);
-        let typed = self.expression(&parsed)?;
-        if !self.parameters.is_empty() {
-            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
-        }
-        self.condition(typed, "POLICY")
-    }
-
-    /// USING or WITH CHECK as it is stored. Names in subqueries stay as they were written.
-    ///
-    /// # Errors
-    /// The errors of binding.
-    pub fn policy_to_store(&self, table: &Table, text: &str) -> Result<String, Error> {
-        let stored = self.with_times_fixed(text, |binder| binder.policy_condition(table, text).map(drop))?;
-        Ok(if stored::has_subquery(&stored) { stored } else { stored::unqualified(&stored) })
-    }
-
-    /// The objects that the stored expression of a policy uses.
-    ///
-    /// # Errors
-    /// The errors of binding.
-    pub fn policy_uses(&self, table: &Table, text: &str) -> Result<Vec<Address>, Error> {
-        let mut binder = self.over(table, Clause::Policy);
-        binder.policy_condition(table, text)?;
-        Ok(binder.uses_with_columns(table))
     }
 }

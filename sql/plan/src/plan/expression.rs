@@ -261,12 +261,19 @@ impl Expr {
         self.value(scope, row).map(Cow::into_owned)
     }
 
-    /// Whether it is true for `row`: neither false nor NULL.
+    /// Whether it is true for `row`: neither false nor NULL. A conjunction stops at its first operand that is not true,
+    /// which row-level security relies on.
     ///
     /// # Errors
     /// As [`Expr::eval`].
     pub fn holds(&self, scope: &Scope<'_>, row: &[Value]) -> Result<bool, Error> {
-        self.value(scope, row)?.is_true()
+        let Expr::And(operands) = self else { return self.value(scope, row)?.is_true() };
+        for operand in operands {
+            if !operand.holds(scope, row)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Like [`Expr::eval`], without copying what is there already.

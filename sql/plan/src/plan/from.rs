@@ -15,6 +15,7 @@ use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
+use crate::parse::ddl::PolicyCommand;
 use crate::parse::{TableName, fold};
 use crate::storage::Past;
 use crate::virtual_tables::Resolved;
@@ -147,11 +148,16 @@ impl Binder<'_> {
             _ => {}
         }
         let relation = self.reading(&table, None, On::Columns);
-        Ok((self.stored_source(&table, None)?, relation))
+        Ok((self.stored_source(&table, None, is_locked)?, relation))
     }
 
     /// The rows of a table, a view or a materialized view.
-    pub(super) fn stored_source(&mut self, table: &Arc<Table>, past: Option<Arc<dyn Past>>) -> Result<Source, Error> {
+    pub(super) fn stored_source(
+        &mut self,
+        table: &Arc<Table>,
+        past: Option<Arc<dyn Past>>,
+        is_locked: bool,
+    ) -> Result<Source, Error> {
         match table.view.as_ref().filter(|_| !self.views.only_describes) {
             Some(view) if !view.is_materialized => Ok(self.view_rows(table, view)?.into_source()),
             Some(view) if !view.is_populated => {
@@ -159,7 +165,14 @@ impl Binder<'_> {
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
             }
-            _ => Ok(Source::Table(Box::new(Access { past, ..Access::everything(table.clone()) }))),
+            _ => {
+                let policies = match past {
+                    Some(_) => self.past_policy_filter(table)?,
+                    None if is_locked => self.policy_filter(table, &[PolicyCommand::Update, PolicyCommand::Select])?,
+                    None => self.policy_filter(table, &[PolicyCommand::Select])?,
+                };
+                Ok(Source::Table(Box::new(Access { past, policies, ..Access::everything(table.clone()) })))
+            }
         }
     }
 

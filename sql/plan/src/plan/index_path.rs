@@ -10,6 +10,7 @@ use super::access::{KeyValues, bound, conjuncts, equal_to, is_fixed, one_of};
 use super::estimate::{Distribution, EQUAL, Estimator, default_range};
 use super::expression::{Expr, Scope, Special};
 use super::implication::implies;
+use super::row_security::hides_rows;
 use super::select::{SortKey, same};
 use super::target::BoundIndex;
 use crate::catalog::{IndexKey, Table};
@@ -285,7 +286,7 @@ impl IndexPath {
 
     /// How many of the statistics' quantiles it finds, of how many; `None` without any, or while its values are not known.
     fn quantiles_within(&self, table: &Table, context: &dyn EvalContext) -> Option<(usize, usize)> {
-        let quantiles = &self.bound.index.statistics.as_ref()?.quantiles;
+        let quantiles = &self.bound.index.statistics.as_ref().filter(|_| !hides_rows(context, table))?.quantiles;
         let bounds = self
             .lower
             .iter()

@@ -10,8 +10,10 @@ use super::level::Level;
 use super::name_scope::Clause;
 use super::needs::On;
 use super::relational::{JoinKind, Node};
+use super::row_security::WritePolicies;
 use super::select::{SelectPlan, Source, null};
 use super::target::Target;
+use super::views::RowCheck;
 use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
@@ -33,6 +35,8 @@ pub struct MergePlan {
     pub rows: SelectPlan,
     /// By WHEN clause.
     pub actions: Vec<RowAction>,
+    /// The conditions for new rows.
+    pub checks: Vec<RowCheck>,
 }
 
 /// The kind of a WHEN clause's action.
@@ -81,6 +85,11 @@ impl Binder<'_> {
         if clauses.iter().all(|clause| clause.action == RowAction::Nothing) {
             self.need_columns(&table, Privileges::SELECT, &[]);
         }
+        let actions: Vec<RowAction> = clauses.iter().map(|clause| clause.action).collect();
+        let WritePolicies { filter, checks, guards } = self.merge_policies(&table, &actions)?;
+        if let Source::Table(access) = &mut sources[0] {
+            access.policies = filter;
+        }
         let key = table.primary_key.is_none().then(|| self.level.key_place(0));
         let witness = key.unwrap_or_else(|| table.key_columns()[0]);
         let kind = if clauses.iter().all(|clause| clause.matched) { JoinKind::Inner } else { JoinKind::Left };
@@ -97,11 +106,12 @@ impl Binder<'_> {
         // The clause is chosen in a step of its own, so that each condition is evaluated once.
         let choice = clauses.iter().enumerate().map(|(index, clause)| {
             let applies = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated: clause.matched };
-            let Some(condition) = clause.condition.clone() else { return (applies, number(index)) };
-            (
-                Expr::Case { branches: vec![(applies, condition)], otherwise: Box::new(Expr::boolean(false)) },
-                number(index),
-            )
+            let chosen = match guards.iter().find(|(action, _)| *action == clause.action) {
+                Some((_, guard)) => case(vec![(guard.clone(), number(index))]),
+                None => number(index),
+            };
+            let Some(condition) = clause.condition.clone() else { return (applies, chosen) };
+            (Expr::Case { branches: vec![(applies, condition)], otherwise: Box::new(Expr::boolean(false)) }, chosen)
         });
         let mut output: Vec<_> = joined.types().into_iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty)).collect();
         let chosen = Typed::new(Expr::Column(output.len()), Type::Int64);
@@ -125,7 +135,8 @@ impl Binder<'_> {
             access: Access::whole_rows(table.clone()),
             target: self.target(table)?,
             rows: SelectPlan::of_node(Node::Project { input, output }, columns),
-            actions: clauses.iter().map(|clause| clause.action).collect(),
+            actions,
+            checks,
         })
     }
 

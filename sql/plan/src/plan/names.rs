@@ -28,6 +28,7 @@ pub struct NameLookups {
     rows: Vec<u32>,
     /// The catalog rows of the types and extensions that it names, and those that decided how their names resolved.
     type_rows: Vec<(u32, Option<Description>)>,
+    pub(super) policies: super::row_security::PolicyUse,
 }
 
 #[derive(Clone)]
@@ -50,13 +51,15 @@ impl NameLookups {
 
     /// Whether the search path and the role's privileges are the same.
     pub(super) fn fit_session(&self, path: &SearchPath<'_>) -> bool {
-        self.session.as_ref().is_none_or(|Session { search_path, rights }| {
-            let now = &path.rights;
-            let is_alike = || {
-                (&rights.user, rights.is_superuser, &rights.inherited) == (&now.user, now.is_superuser, &now.inherited)
-            };
-            search_path == path.setting && (Arc::ptr_eq(rights, now) || is_alike())
-        })
+        self.policies.fits(&path.rights)
+            && self.session.as_ref().is_none_or(|Session { search_path, rights }| {
+                let now = &path.rights;
+                let is_alike = || {
+                    (&rights.user, rights.is_superuser, &rights.inherited)
+                        == (&now.user, now.is_superuser, &now.inherited)
+                };
+                search_path == path.setting && (Arc::ptr_eq(rights, now) || is_alike())
+            })
     }
 
     /// Whether the search has the same course in another catalog.

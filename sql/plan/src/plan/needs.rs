@@ -85,6 +85,17 @@ impl Need {
             .collect()
     }
 
+    /// The table or view that it is needed on, and the role that needs it.
+    pub(super) fn table_and_role(&self) -> Option<(&Table, &CheckedAs)> {
+        let RequiredPrivilege::Table { table, .. } = &self.0 else { return None };
+        Some((table, &self.1))
+    }
+
+    /// Whether it is needed because a statement names columns of the table that it writes.
+    pub(super) fn names_target_columns(&self) -> bool {
+        matches!(&self.0, RequiredPrivilege::Table { on: On::OnlyColumns(named), .. } if !locked(&named.0).is_empty())
+    }
+
     /// By the privileges that there are in `present`, also where the table is read as it was. One that has been dropped is for its owner of then, if that owns the database now.
     pub fn check(&self, rights: &Rights, present: &Catalog) -> Result<(), Error> {
         let of_owner = self.1.rights(rights)?;

@@ -15,6 +15,7 @@ mod join_order;
 mod logical;
 mod lower;
 mod physical;
+mod policies;
 mod rewrite;
 mod search;
 mod subplans;
@@ -107,6 +108,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         match body {
             Body::Insert(insert) => self.row_checks(&mut insert.checks, &insert.target.table)?,
             Body::Change(change) => self.row_checks(&mut change.checks, &change.target.table)?,
+            Body::Merge(merge) => self.row_checks(&mut merge.checks, &merge.target.table)?,
             _ => {}
         }
         match body {
@@ -165,7 +167,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
     /// Chooses the access path of a query whose stages stay as they are.
     fn simple_query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<(), Error> {
-        if self.stages_call(plan) {
+        if self.stages_call(plan) || matches!(&plan.source, Source::Table(access) if access.policies_need_subplans()) {
             calls::lock_after_calls(plan);
         }
         let goal = limit_goal(plan.limit.as_ref(), plan.offset.as_ref(), goal);
@@ -173,6 +175,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         let source = match &mut plan.source {
             Source::Table(access) => {
                 let mut filter = conjuncts(plan.filter.take());
+                filter.splice(0..0, access.take_policies());
                 let keys = if is_plain { &plan.order_by[..] } else { &[] };
                 let order = Order { keys, output: &plan.output, goal: goal.filter(|_| is_plain) };
                 let estimate = self.binder.choose_access(access, &mut filter, order);
@@ -220,6 +223,12 @@ fn is_simple(plan: &SelectPlan) -> bool {
         Source::Subquery(..) | Source::Relational(_) => false,
         Source::Locked(_) | Source::Operator(_) => true,
         Source::Table(access) if access.lock.is_some() => true,
+        // The columns that policies add would move the row's key.
+        Source::Table(access)
+            if access.policies_need_subplans() || (access.with_key && !access.policies.is_empty()) =>
+        {
+            false
+        }
         Source::Table(_) => {
             let may_stop_early = plan.limit.is_some() && !plan.streams();
             let is_extreme = plan.grouping.as_ref().is_some_and(|grouping| {

@@ -80,7 +80,7 @@ impl Binder<'_> {
             relation.table = 0;
         }
         let around = self.views.past.replace(past.clone());
-        let source = self.stored_source(table, Some(past));
+        let source = self.stored_source(table, Some(past), false);
         self.views.past = around;
         Ok(Some((source?, relation)))
     }

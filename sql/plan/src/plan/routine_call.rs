@@ -163,6 +163,7 @@ impl Calls for SelectPlan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
         any(self.stage_expressions(), test)
             || match &self.source {
+                Source::Table(access) => any(&access.policies, test),
                 Source::Values(rows) => any(rows.iter().flatten(), test),
                 Source::Subquery(plan, _) => any([&**plan], test),
                 Source::Locked(locked) => locked.rows.any_call(test),
@@ -200,6 +201,12 @@ impl Calls for Returning {
     }
 }
 
+impl Calls for super::views::RowCheck {
+    fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
+        self.condition.any_call(test)
+    }
+}
+
 impl Calls for super::target::Target {
     /// Only the checks count. Indexes and generated columns are evaluated without a transaction.
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
@@ -214,18 +221,25 @@ impl Calls for InsertPlan {
             InsertSource::Query(query, whole) => query.any_call(test) || any(whole, test),
         };
         let of_upsert = self.upsert.iter().flat_map(|upsert| upsert.new_row.iter().flatten().chain(&upsert.filter));
-        of_source || any(of_upsert, test) || any(&self.returning, test) || self.target.any_call(test)
+        of_source
+            || any(of_upsert, test)
+            || any(&self.returning, test)
+            || any(&self.checks, test)
+            || self.target.any_call(test)
     }
 }
 
 impl Calls for ChangePlan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        any(self.found_by.as_deref(), test) || any(&self.returning, test) || self.target.any_call(test)
+        any(self.found_by.as_deref(), test)
+            || any(&self.returning, test)
+            || any(&self.checks, test)
+            || self.target.any_call(test)
     }
 }
 
 impl Calls for MergePlan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        self.rows.any_call(test) || self.target.any_call(test)
+        self.rows.any_call(test) || any(&self.checks, test) || self.target.any_call(test)
     }
 }

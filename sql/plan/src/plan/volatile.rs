@@ -18,7 +18,7 @@ impl SelectPlan {
     pub fn is_volatile(&self) -> bool {
         let source = match &self.source {
             Source::OneRow | Source::Virtual(..) | Source::Kept(_) => false,
-            Source::Table(access) => access.lock.is_some(),
+            Source::Table(access) => access.lock.is_some() || access.policies.iter().any(is_volatile),
             Source::Locked(_) => true,
             Source::Values(rows) => rows.iter().flatten().any(Expr::is_volatile),
             Source::Series(series) => [&series.start, &series.stop, &series.step].iter().any(|expr| expr.is_volatile()),

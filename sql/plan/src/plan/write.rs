@@ -17,6 +17,7 @@ use super::literals::text_of;
 use super::name_scope::Clause;
 use super::needs::On;
 use super::relational::Node;
+use super::row_security::WritePolicies;
 use super::select::{SelectPlan, Source, conjunction, null};
 use super::target::Target;
 use super::upsert::Upsert;
@@ -189,7 +190,8 @@ impl Binder<'_> {
         };
         let reads_itself = self.reads(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
-        let upsert = match &insert.on {
+        let first_need = self.needs.len();
+        let mut upsert = match &insert.on {
             Some(ast::OnInsert::OnConflict(conflict)) => {
                 let of_base = view.zip(arbiter.as_ref()).map(|(view, it)| view.conflict_target(it)).transpose()?;
                 Some(self.upsert(&table, alias.clone(), conflict, of_base.as_ref().or(arbiter.as_ref()))?)
@@ -209,7 +211,8 @@ impl Binder<'_> {
         self.returned_xmax = insert.returning.is_some().then(|| Expr::Coalesce(vec![xmax]));
         let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
         self.returned_xmax = None;
-        let checks = self.view_checks(&table)?;
+        let mut checks = self.insert_policies(&table, upsert.as_mut(), first_need)?;
+        checks.extend(self.view_checks(&table)?);
         Ok(InsertPlan { target: self.target(table)?, source, reads_itself, upsert, checks, returning })
     }
 
@@ -496,6 +499,7 @@ impl Binder<'_> {
         filter: Option<Expr>,
         new_row: Option<Vec<Expr>>,
         returning: Option<Returning>,
+        checks: Vec<RowCheck>,
     ) -> Result<ChangePlan, Error> {
         let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
         let key = table.primary_key.is_none().then(|| self.level.key_place(0));
@@ -538,7 +542,7 @@ impl Binder<'_> {
         let access = Access::whole_rows(table.clone());
         let found_by = Some(Box::new(rows));
         Ok(ChangePlan {
-            checks: self.view_checks(&table)?,
+            checks,
             target: self.target(table)?,
             access,
             filter: None,
@@ -553,7 +557,7 @@ impl Binder<'_> {
     fn change(
         &mut self,
         table: Arc<Table>,
-        others: Others,
+        mut others: Others,
         selection: Option<&ast::Expr>,
         new_row: Option<Vec<Expr>>,
         returning: Option<&[ast::SelectItem]>,
@@ -573,23 +577,29 @@ impl Binder<'_> {
             }
             None => None,
         };
+        let WritePolicies { filter: policies, mut checks, .. } = self.change_policies(&table, new_row.is_some())?;
+        checks.extend(self.view_checks(&table)?);
         let has_calls = !self.routines.is_empty();
         let of_rows = |expr: &Expr| expr.is_relational() || (has_calls && expr.calls_routine());
         if others.sources.len() > 1
             || self.level.uses_key()
-            || filter.iter().chain(new_row.iter().flatten()).any(of_rows)
+            || policies.iter().chain(&filter).chain(new_row.iter().flatten()).any(of_rows)
             || returning.iter().flat_map(|it| &it.output).any(of_rows)
         {
-            return self.change_found(table, others, filter, new_row, returning);
+            if let Source::Table(access) = &mut others.sources[0] {
+                access.policies = policies;
+            }
+            return self.change_found(table, others, filter, new_row, returning, checks);
         }
 
         let mut filter = conjuncts(filter);
+        filter.splice(0..0, policies);
         let mut access = Access { lock: Some(RowLock::EXCLUSIVE), ..Access::whole_rows(table.clone()) };
         let estimate = self.choose_access(&mut access, &mut filter, Order::default());
         let filter = conjunction(filter);
         let search = Search::of(&access, &filter);
         Ok(ChangePlan {
-            checks: self.view_checks(&table)?,
+            checks,
             target: self.target(table)?,
             access,
             filter,
@@ -618,6 +628,7 @@ impl Binder<'_> {
         }
         let columns = copied_columns(&table, columns)?;
         self.need_columns(&table, Privileges::INSERT, &columns);
+        self.refuse_copy_with_policies(&table)?;
         let defaults = self.defaults(&table, &columns)?;
         Ok(CopyInPlan { target: self.target(table)?, columns, defaults, options: options.clone() })
     }

@@ -1,7 +1,7 @@
 //! Row-level security policies: `pg_policy` and `pg_policies`.
 
 use super::{Definition, Sources, array, system_table};
-use crate::catalog::{Policy, Table};
+use crate::catalog::{Policy, PolicyCondition, Table};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -9,6 +9,10 @@ pub(super) const TABLES: &[&Definition] = &[&POLICY, &POLICIES];
 
 fn policies<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Policy)> + use<'a> {
     sources.tables().flat_map(|table| table.policies.iter().map(move |policy| (&**table, policy)))
+}
+
+fn printed(sources: &Sources<'_>, table: &Table, condition: &PolicyCondition) -> String {
+    sources.context.policy_definition(table, condition).unwrap_or_else(|| format!("({})", condition.text))
 }
 
 /// 0 stands for PUBLIC.
@@ -32,8 +36,8 @@ system_table! {
         "polcmd" "char" = ["*", "r", "a", "w", "d"][policy.command as usize];
         "polpermissive" "bool" = policy.is_permissive;
         "polroles" "oid[]" = role_oids(sources, policy);
-        "polqual" "text" = policy.using.as_ref().map(|text| sources.show(table, text));
-        "polwithcheck" "text" = policy.check.as_ref().map(|text| sources.show(table, text));
+        "polqual" "text" = policy.using.as_ref().map(|it| printed(sources, table, it));
+        "polwithcheck" "text" = policy.check.as_ref().map(|it| printed(sources, table, it));
     }
 }
 
@@ -47,7 +51,7 @@ system_table! {
         "permissive" "text" = if policy.is_permissive { "PERMISSIVE" } else { "RESTRICTIVE" };
         "roles" "name[]" = role_names(policy);
         "cmd" "text" = policy.command.word();
-        "qual" "text" = policy.using.as_ref().map(|text| sources.show(table, text));
-        "with_check" "text" = policy.check.as_ref().map(|text| sources.show(table, text));
+        "qual" "text" = policy.using.as_ref().map(|it| printed(sources, table, it));
+        "with_check" "text" = policy.check.as_ref().map(|it| printed(sources, table, it));
     }
 }

@@ -42,7 +42,7 @@ impl RelationSize {
 /// The columns that have estimates and that the role may read, each with its table's row count.
 fn readable<'a>(sources: &Sources<'a>) -> Vec<(&'a Arc<Table>, &'a Column, ColumnStatistics, f64)> {
     let mut found = Vec::new();
-    for table in sources.tables().filter(|table| table.has_storage()) {
+    for table in sources.tables().filter(|table| table.has_storage() && !table.enforces_policies(sources.rights)) {
         let may_read = |column: &&Column| sources.rights.has(&table.acl, Privileges::SELECT, |id| id == column.id);
         let mut columns = table.columns.iter().filter(may_read).peekable();
         let estimates = columns.peek().and_then(|_| sources.context.displayed_statistics(table));

@@ -85,16 +85,9 @@ impl Editor<'_> {
                 continue;
             };
             let is_stale = match (edge.dependent.part, dependent) {
-                // A view follows new names by itself.
-                (Part::Query, _) => false,
+                // Views and policies follow new names by themselves.
+                (Part::Query | Part::Policy(_), _) => false,
                 (_, Object::Routine(routine)) if !matches!(routine.body, crate::parse::ddl::RoutineBody::Text(_)) => {
-                    true
-                }
-                (Part::Policy(oid), _)
-                    if before.policy(oid).is_some_and(|(_, it)| {
-                        it.using.iter().chain(&it.check).any(|text| stored::has_subquery(text))
-                    }) =>
-                {
                     true
                 }
                 _ => false,

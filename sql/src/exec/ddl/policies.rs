@@ -99,8 +99,8 @@ impl Editor<'_> {
             if let Some(text) = written {
                 *stored = Some(self.context.binder().policy_to_store(table, text)?);
             }
-            if let Some(text) = stored {
-                uses.extend(self.context.binder().policy_uses(table, text)?);
+            if let Some(condition) = stored {
+                uses.extend(self.context.binder().policy_uses(table, condition)?);
             }
         }
         table.set_uses(Part::Policy(policy.id), uses);

@@ -114,7 +114,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_my_temp_schema() -> oid", system::my_temp_schema).stable(),
     function("pg_is_other_temp_schema(oid) -> bool", system::always_false).stable(),
     function("pg_jit_available() -> bool", system::always_false).stable(),
-    function("row_security_active(any) -> bool", system::always_false).stable(),
+    function("row_security_active(any) -> bool", privileges::row_security_active).reads_catalog(),
     function("pg_char_to_encoding(name) -> int4", catalog::encoding),
     function("pg_collation_is_visible(oid) -> bool", system::always_true).stable(),
     function("pg_operator_is_visible(oid) -> bool", system::always_true).stable(),

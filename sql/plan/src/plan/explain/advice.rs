@@ -14,6 +14,7 @@ use crate::keywords::quote_ident;
 use crate::plan::access::{Access, bound, one_of};
 use crate::plan::estimate::{Distribution, Estimator};
 use crate::plan::expression::Expr;
+use crate::plan::row_security::visible_statistics;
 use crate::plan::select::SortKey;
 
 /// An index is suggested if it is expected to read at most this fraction of the table.
@@ -84,7 +85,7 @@ impl Describer<'_> {
     pub(super) fn register_scan(&mut self, access: &Access, filter: &[Expr]) -> usize {
         let (table, is_full) = (&access.table, access.path.is_full_scan());
         let mut scan = TableScan { table: table.clone(), is_full, equal: (Vec::new(), 1.0), suggestion: None };
-        let statistics = self.context.table_statistics(table);
+        let statistics = visible_statistics(self.context, table);
         let column = |place: usize| match access.columns.get(place) {
             Some(position) => Distribution::of_column(table, *position, statistics.as_ref()),
             None => Distribution::default(),

@@ -336,8 +336,8 @@ impl Optimizer<'_, '_> {
         let is_filter = matches!(join_type, JoinType::Semi | JoinType::Anti);
         let added = if is_filter { Vec::new() } else { lookup.plan.layout.clone() };
         let held = outer.held + lookup.plan.held;
-        let is_lazy = outer.plan.is_volatile() || self.rel_is_volatile(&lookup.rel);
         let inner = self.correlated(lookup.plan.clone(), &lookup.rel, &outer.layout);
+        let is_lazy = inner.is_sequential || outer.plan.is_volatile() || self.rel_is_volatile(&lookup.rel);
         let join = |outer| Operator::NestedLoop(NestedLoop { outer, inner, join_type, is_lazy });
         Physical { held, ..self.over(outer, added, estimate, join) }
     }

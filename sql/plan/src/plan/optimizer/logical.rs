@@ -62,6 +62,8 @@ pub(super) enum Rel {
     Scan {
         access: Rc<Access>,
         columns: Vec<Id>,
+        /// The conditions of row-level security. No rule moves them, or moves another condition below them.
+        policies: Vec<Expr>,
     },
     /// A finished plan: VALUES, a function, a system table, or a query that locks rows.
     Leaf {

@@ -96,6 +96,8 @@ impl Optimizer<'_, '_> {
     fn lower_source(&mut self, plan: &SelectPlan, scopes: &mut Scopes) -> Result<Lowered, Error> {
         let columns: Vec<(String, Type)> = match &plan.source {
             Source::Table(access) => {
+                let (wanted, mut access) = (access.columns.len(), (**access).clone());
+                let policies = access.take_policies();
                 let statistics = self.binder.statistics(&access.table);
                 let mut columns = Vec::with_capacity(access.columns.len());
                 for position in &access.columns {
@@ -107,7 +109,9 @@ impl Optimizer<'_, '_> {
                     columns.push(id);
                 }
                 columns.extend(access.with_key.then(|| self.new_column("(row key)", &Type::Bytea)));
-                return Ok((Rel::Scan { access: Rc::new((**access).clone()), columns: columns.clone() }, columns));
+                let policies = self.lower_all(&policies, &columns, &mut Scopes::default())?;
+                let row = [&columns[..wanted], &columns[access.columns.len()..]].concat();
+                return Ok((Rel::Scan { access: Rc::new(access), columns, policies }, row));
             }
             Source::Subquery(inner, wanted) => {
                 let (rel, row) = self.lower_query(inner, scopes)?;

@@ -102,7 +102,10 @@ impl Optimizer<'_, '_> {
     pub(super) fn plan_operator(&mut self, rel: &Rel, need: &Need<'_>) -> Planned {
         let inner = need.and(self.uses(rel.expressions()));
         match rel {
-            Rel::Scan { access, columns } => Ok(self.plan_scan(access, columns, &[], need)),
+            Rel::Scan { access, columns, policies } if policies.is_empty() => {
+                Ok(self.plan_scan(access, columns, &[], need))
+            }
+            Rel::Scan { .. } => self.plan_filter(rel, rel, &[], need),
             Rel::Join { .. } => self.plan_join(rel, need),
             Rel::Filter { input, conditions } => self.plan_filter(rel, input, conditions, need),
             Rel::Map { input, values } => self.plan_map(input, values, need),
@@ -214,7 +217,13 @@ impl Optimizer<'_, '_> {
     }
 
     /// `conditions` have no subqueries. Any with a call only guides the choice of an index, and is not checked.
-    fn plan_scan(&mut self, access: &Access, columns: &[Id], conditions: &[Expr], need: &Need<'_>) -> Option<Physical> {
+    pub(super) fn plan_scan(
+        &mut self,
+        access: &Access,
+        columns: &[Id],
+        conditions: &[Expr],
+        need: &Need<'_>,
+    ) -> Option<Physical> {
         let order = self.order_within(need.order, &columns.iter().copied().collect());
         let used = &need.columns | &self.uses(conditions.iter().chain(order.iter().map(|key| &key.expr)));
         let positions = access.columns.iter().copied().chain([access.table.columns.len()]);
@@ -272,11 +281,14 @@ impl Optimizer<'_, '_> {
         let inner = need.and(self.uses(&late));
         let planned = match input {
             Rel::Join { .. } => return self.plan_join(rel, need),
-            Rel::Scan { access, columns } => {
+            Rel::Scan { access, columns, policies } if policies.iter().any(|it| self.has_subquery(it)) => {
+                return self.plan_policy_subplans(access, columns, policies, conditions, need);
+            }
+            Rel::Scan { access, columns, policies } => {
                 // An index on a call of an immutable routine can serve these.
                 let indexable =
                     late.iter().filter(|it| !self.has_subplan(it) && it.calls_routine() && !it.is_volatile());
-                let conditions: Vec<Expr> = early.iter().chain(indexable).cloned().collect();
+                let conditions: Vec<Expr> = policies.iter().chain(&early).chain(indexable).cloned().collect();
                 self.plan_scan(access, columns, &conditions, &inner)
             }
             // Not through `plan`, which could materialize the table before a lookup sees the conditions.

@@ -207,7 +207,10 @@ impl Optimizer<'_, '_> {
         };
         let is_repeatable = free.is_empty() || (supplied.iter().all(is_exact) && !self.rel_is_volatile(rel));
         let arguments = supplied.into_iter().map(|(place, id)| (self.argument(id), place)).collect();
-        let is_sequential = self.binder.catalog.has_routines() && self.rel_is_volatile(rel) && plan.plan.has_effects();
+        // A volatile policy does not make its table a volatile relation, so that joins can still look its rows up.
+        let is_sequential = self.binder.catalog.has_routines()
+            && (self.binder.names.policies.is_applied || self.rel_is_volatile(rel))
+            && plan.plan.has_effects();
         Correlated { plan: plan.plan, arguments, is_repeatable, is_sequential }
     }
 

@@ -4,7 +4,8 @@
 
 use super::{narrow_all, pack, part_of, part_tag, read_all, unpack, widen_all};
 use crate::catalog::{
-    Acl, Address, Comments, Estimate, Part, PinnedNames, Policy, Routine, RoutineParameter, SchemaName, Trigger, View,
+    Acl, Address, Comments, Estimate, Part, PinnedNames, Policy, PolicyCondition, Routine, RoutineParameter,
+    SchemaName, Trigger, View,
 };
 use crate::error::Error;
 
@@ -201,10 +202,10 @@ pub(super) struct PolicyMessage {
     command: Vec<u8>,
     #[prost(string, repeated, tag = "5")]
     roles: Vec<String>,
-    #[prost(string, optional, tag = "6")]
-    using: Option<String>,
-    #[prost(string, optional, tag = "7")]
-    check: Option<String>,
+    #[prost(message, optional, tag = "6")]
+    using: Option<PolicyCondition>,
+    #[prost(message, optional, tag = "7")]
+    check: Option<PolicyCondition>,
 }
 
 pub(super) fn policy_message(it: &Policy) -> PolicyMessage {

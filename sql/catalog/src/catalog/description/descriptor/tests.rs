@@ -118,8 +118,13 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
         is_permissive: rng.random(),
         command: ddl::PolicyCommand::Update,
         roles: vec![text(rng)],
-        using: optional_text(rng),
-        check: optional_text(rng),
+        using: Some(crate::catalog::PolicyCondition {
+            text: text(rng),
+            names: PinnedNames { database: text(rng), ..Default::default() },
+            table: PinnedName { name: text(rng), oid: rng.random(), ..Default::default() },
+            has_subquery: rng.random(),
+        }),
+        check: optional_text(rng).map(|text| crate::catalog::PolicyCondition { text, ..Default::default() }),
     });
     table.view = Some(
         View {
