@@ -148,16 +148,16 @@ impl Binder<'_> {
             _ => {}
         }
         let relation = self.reading(&table, None, On::Columns);
-        Ok((self.stored_source(&table, None, is_locked)?, relation))
+        let mut source = self.stored_source(&table, None)?;
+        if let Source::Table(access) = &mut source {
+            let commands = [PolicyCommand::Update, PolicyCommand::Select];
+            access.policies = self.policy_filter(&table, &commands[usize::from(!is_locked)..])?;
+        }
+        Ok((source, relation))
     }
 
-    /// The rows of a table, a view or a materialized view.
-    pub(super) fn stored_source(
-        &mut self,
-        table: &Arc<Table>,
-        past: Option<Arc<dyn Past>>,
-        is_locked: bool,
-    ) -> Result<Source, Error> {
+    /// The rows of a table, a view or a materialized view. The caller adds the policies of a table.
+    pub(super) fn stored_source(&mut self, table: &Arc<Table>, past: Option<Arc<dyn Past>>) -> Result<Source, Error> {
         match table.view.as_ref().filter(|_| !self.views.only_describes) {
             Some(view) if !view.is_materialized => Ok(self.view_rows(table, view)?.into_source()),
             Some(view) if !view.is_populated => {
@@ -165,14 +165,7 @@ impl Binder<'_> {
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
             }
-            _ => {
-                let policies = match past {
-                    Some(_) => self.past_policy_filter(table)?,
-                    None if is_locked => self.policy_filter(table, &[PolicyCommand::Update, PolicyCommand::Select])?,
-                    None => self.policy_filter(table, &[PolicyCommand::Select])?,
-                };
-                Ok(Source::Table(Box::new(Access { past, policies, ..Access::everything(table.clone()) })))
-            }
+            _ => Ok(Source::Table(Box::new(Access { past, ..Access::everything(table.clone()) }))),
         }
     }
 

@@ -80,9 +80,13 @@ impl Binder<'_> {
             relation.table = 0;
         }
         let around = self.views.past.replace(past.clone());
-        let source = self.stored_source(table, Some(past), false);
+        let source = self.stored_source(table, Some(past));
         self.views.past = around;
-        Ok(Some((source?, relation)))
+        let mut source = source?;
+        if let Source::Table(access) = &mut source {
+            access.policies = self.past_policy_filter(table)?;
+        }
+        Ok(Some((source, relation)))
     }
 
     /// A query of WITH is planned once, where it is `made`: so it has the tables of that place, whatever holds where it is `used`.
