@@ -118,6 +118,10 @@ pub trait EvalContext: Send + Sync {
     }
     /// The process id that was reported to the client.
     fn backend_pid(&self) -> i32;
+    /// `pg_trigger_depth()`.
+    fn trigger_depth(&self) -> u32 {
+        0
+    }
     /// What `version()` says.
     fn version(&self) -> String {
         format!("PostgreSQL 15.0 (Quorate {})", env!("CARGO_PKG_VERSION"))
@@ -159,6 +163,11 @@ pub trait EvalContext: Send + Sync {
     /// A condition of a policy as `pg_policies` prints it.
     fn policy_definition(&self, _table: &Table, _condition: &crate::catalog::PolicyCondition) -> Option<String> {
         None
+    }
+    /// As [`EvalContext::deparse`], for WHEN of a trigger.
+    fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> String {
+        let _ = (table, pretty);
+        text.to_owned()
     }
     /// The newest semantics that every binary in the grid implements.
     fn grid_semantics(&self) -> Semantics {

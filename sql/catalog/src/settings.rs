@@ -9,7 +9,7 @@ mod known;
 mod shared;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, SqlState};
@@ -208,6 +208,16 @@ impl View {
         }
     }
 
+    /// These settings under the SET clauses of a routine.
+    ///
+    /// # Errors
+    /// As [`Settings::set`].
+    pub fn with_clauses(&self, clauses: &[(String, String)]) -> Result<View, Error> {
+        let mut values = Values::clone(&self.0);
+        clauses.iter().try_for_each(|(name, value)| values.set(name, value))?;
+        Ok(View(Arc::new(values)))
+    }
+
     /// What a setting would be after a change, as SHOW prints it.
     ///
     /// # Errors
@@ -216,35 +226,6 @@ impl View {
         let (mut values, name) = (Values::clone(&self.0), name.to_lowercase());
         values.set(&name, value)?;
         Ok(values.get(&name).unwrap_or_default())
-    }
-}
-
-/// A change of a setting that a statement asked for: to be made when it has ended well.
-#[derive(Clone, Debug)]
-pub struct Wish {
-    scope: SetScope,
-    name: String,
-    value: String,
-}
-
-/// The changes that one statement asks for, in order.
-#[derive(Clone, Debug, Default)]
-pub struct Wishes(Arc<Mutex<Vec<Wish>>>);
-
-impl Wishes {
-    /// Adds one.
-    pub fn push(&self, scope: SetScope, name: &str, value: &str) {
-        let wish = Wish { scope, name: name.to_lowercase(), value: value.to_owned() };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(wish);
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-    }
-
-    fn take(&self) -> Vec<Wish> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -309,6 +290,17 @@ impl Settings {
         }
     }
 
+    /// Updates `is_superuser` after a change of the session authorization or the role. `is_superuser` gives `None` to
+    /// keep the value.
+    pub fn follow_role(&mut self, is_superuser: impl Fn(&View) -> Option<bool>) {
+        for values in [&mut self.pending, &mut self.current] {
+            let new = is_superuser(&View(values.clone())).map(on_off);
+            if let Some(new) = new.filter(|new| values.get("is_superuser").as_deref() != Some(new)) {
+                Arc::make_mut(values).texts.insert("is_superuser".to_owned(), new.to_owned());
+            }
+        }
+    }
+
     /// SET.
     ///
     /// # Errors
@@ -331,14 +323,6 @@ impl Settings {
             change(&mut self.pending, &self.initial)?;
         }
         Ok(())
-    }
-
-    /// Makes the changes that a statement asked for.
-    ///
-    /// # Errors
-    /// As [`Settings::set`]; not expected, as each was tried when it was asked for.
-    pub fn fulfil(&mut self, wishes: &Wishes) -> Result<(), Error> {
-        wishes.take().into_iter().try_for_each(|wish| self.set_text(wish.scope, &wish.name, Some(&wish.value)))
     }
 
     /// RESET, or RESET ALL with `None`.

@@ -5,13 +5,14 @@ use sqlparser::ast;
 use super::binder::{Binder, Typed};
 use super::domains::Declaration;
 use super::name_scope::Clause;
+use super::triggers::trigger_level;
 use crate::cast::CastContext;
 use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
 use crate::error::{Error, SqlState};
 use crate::functions::{Procedure, overloads};
 use crate::parse::ddl::Indexed;
 use crate::parse::qualified::check_parts;
-use crate::parse::type_references::{Name, type_or_reference, with_names};
+use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
 use crate::parse::{Positions, fold, stored};
 use crate::types::Type;
 
@@ -23,13 +24,19 @@ pub(super) fn row_type(table: &Table) -> Type {
 impl<'a> Binder<'a> {
     /// The type that a statement names. For a domain this is its base type.
     pub(super) fn type_named(&mut self, written: &ast::DataType) -> Result<Type, Error> {
-        self.present_type(&type_or_reference(written)?)
+        self.type_and_domain(written).map(|(ty, _)| ty)
     }
 
     /// As [`Binder::type_named`], with the id of the domain if it names one.
     pub(super) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
         let named = type_or_reference(written)?;
         let found = self.catalog_type(&named)?;
+        if let (Some(found), Some((None, _))) = (found, name_of(&named))
+            && !matches!(found.object, Object::Extension(_))
+            && let Some(schema) = found.object.schema()
+        {
+            self.found_on_path(type_start(written).and_then(|start| self.positions.at(start)), &schema.name);
+        }
         let domain = found.and_then(CatalogType::domain).map(|domain| domain.shape.id);
         Ok((found.map_or(named, CatalogType::value_type), domain))
     }
@@ -49,7 +56,7 @@ impl<'a> Binder<'a> {
     pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
         let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
         let found = catalog.resolve_type(ty, |schema, name| {
-            match catalog.stored_type(schema, name).filter(|_| self.binds_stored_text) {
+            match catalog.stored_type(schema, name).filter(|_| self.has_qualified_names()) {
                 Some(found) => Ok(found),
                 None => self.find_type(schema, name, &mut rows),
             }
@@ -154,10 +161,11 @@ impl<'a> Binder<'a> {
     /// Any error from binding the stored expressions.
     pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
         let old = table.clone();
-        let rewrite = |text: &mut String, ty: Option<&Type>| -> Result<(), Error> {
+        let of_table = || self.over(&old, Clause::Check).level;
+        let rewrite = |text: &mut String, ty: Option<&Type>, level| -> Result<(), Error> {
             let positions = Positions::new(text);
             let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
-            binder.level = self.over(&old, Clause::Check).level;
+            binder.level = level;
             (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
             let typed = binder.stored(text)?;
             ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
@@ -170,16 +178,19 @@ impl<'a> Binder<'a> {
             Ok(())
         };
         for column in &mut table.columns {
-            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty)))?;
+            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty), of_table()))?;
         }
         for index in &mut table.indexes {
             for key in &mut index.keys {
                 if let Indexed::Expression(text) = &mut key.indexed {
-                    rewrite(text, None)?;
+                    rewrite(text, None, of_table())?;
                 }
             }
-            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None))?;
+            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None, of_table()))?;
         }
-        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None))
+        for text in table.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
+            rewrite(text, None, trigger_level(&old))?;
+        }
+        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None, of_table()))
     }
 }
