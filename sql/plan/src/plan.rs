@@ -63,6 +63,7 @@ mod records;
 mod recursion;
 mod routine_lookup;
 mod row_order;
+mod row_security;
 mod search_cycle;
 mod sequences;
 mod similar;
@@ -129,7 +130,8 @@ pub struct Plan {
     pub shows_catalog: bool,
     /// Its effects besides its result.
     pub effects: Effects,
-    /// Set if it has data-modifying CTEs: the storage ids under which its parts must not see each other's writes.
+    /// Set if it has data-modifying CTEs, or checks new rows with subqueries on their own table: the storage ids under
+    /// which its parts must not see each other's writes.
     pub shared_storage: Option<Vec<u32>>,
     /// The privileges that it takes.
     pub needs: Vec<needs::Need>,
@@ -292,7 +294,7 @@ impl Plan {
             call,
             nested,
             effects,
-            shared_storage: binder.has_parts().then(|| binder.shared_storage()),
+            shared_storage: (binder.has_parts() || binder.views.checks_read_target).then(|| binder.shared_storage()),
             parameters: binder.parameter_types()?,
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),
@@ -318,8 +320,10 @@ impl Plan {
     }
 
     /// Whether the optimizer would still choose it: its statistics have not changed materially, nor has the executor.
+    /// A plan that applies policies also needs `row_security` to be on.
     pub fn is_current(&self, context: &dyn EvalContext) -> bool {
-        self.executor.is_none_or(|executor| executor == Executor::of(context))
+        self.names.policies.is_allowed(context)
+            && self.executor.is_none_or(|executor| executor == Executor::of(context))
             && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
                 context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)
             })

@@ -341,6 +341,10 @@ impl EvalContext for StatementContext {
         self.binder().print_view(view, pretty, width)
     }
 
+    fn policy_definition(&self, table: &Table, condition: &crate::catalog::PolicyCondition) -> Option<String> {
+        self.binder().print_policy(table, condition)
+    }
+
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         if table.is_temporary() {
             return self.remembered.temporary.statistics(table);

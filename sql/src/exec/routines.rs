@@ -11,8 +11,8 @@ pub(super) mod plpgsql;
 mod read_points;
 mod session_statements;
 mod sql_body;
-pub(super) mod trigger_call;
 mod state;
+pub(super) mod trigger_call;
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};

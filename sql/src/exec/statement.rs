@@ -79,7 +79,9 @@ pub(crate) async fn authorize(
 ) -> Result<(), Error> {
     let present = if reads_past { Some(present_catalog(&*context.database).await?) } else { None };
     let present = present.map(|stored| context.remembered.temporary.merge(stored));
-    plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(&context.catalog)))
+    plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(&context.catalog)))?;
+    let Some(present) = present else { return Ok(()) };
+    plan.require_present_policies(rights, &context.catalog, &present, context.nesting.reads_past)
 }
 
 /// Whether the result of planning stands. If not, the statement must be planned with the transaction's new catalog.
@@ -145,9 +147,10 @@ pub(crate) fn conceal(error: &mut Error, catalog: &Catalog, rights: Option<&Righ
     let keys =
         table.iter().flat_map(|table| &table.foreign_keys).filter(|key| error.constraint.as_ref() == Some(&key.name));
     let mut shown = keys.filter_map(|key| catalog.table_by_id(key.parent)).chain(table);
-    let may_read = |rights: &Rights| shown.all(|table| rights.has(&table.acl, Privileges::SELECT, |_| false));
-    if !rights.is_some_and(may_read) {
-        error.detail = None;
+    let mut may_read = |rights: &Rights| shown.all(|table| rights.has(&table.acl, Privileges::SELECT, |_| false));
+    match rights {
+        Some(rights) if may_read(rights) => catalog.hide_protected_values(error, rights),
+        _ => error.detail = None,
     }
 }
 

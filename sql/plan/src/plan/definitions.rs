@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use super::binder::Binder;
 use super::expression::Expr;
-use super::level::Relation;
 use super::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::catalog::{Address, IndexKey, Object, Part, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{CreateTrigger, TriggerEvent, TriggerTime};
-use crate::parse::{parse_expression, stored};
+use crate::parse::stored;
 use crate::types::Type;
 
 impl Binder<'_> {

@@ -12,9 +12,10 @@ pub(super) mod written;
 use std::sync::Arc;
 
 pub use definition::ViewDefinition;
+pub(super) use pinned::restore_literals;
 use sqlparser::ast;
-pub use written::RowCheck;
 use written::WrittenView;
+pub use written::{CheckStage, RowCheck};
 
 use super::binder::Binder;
 use super::level::Level;
@@ -45,12 +46,28 @@ pub(super) struct ViewState {
     pub(super) only_describes: bool,
     /// The views that the statement writes or locks through.
     written: Vec<Arc<WrittenView>>,
-    /// The ids of the views that are being expanded, the outermost first.
-    open: Vec<u32>,
+    /// The check of a new row has a correlated subquery that may read the table which is written.
+    pub(super) checks_read_target: bool,
+    /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
+    pub(super) open: Vec<u32>,
     expansions: usize,
 }
 
 impl Binder<'_> {
+    /// 54001 if one more view, or policy with a subquery, is too many.
+    pub(super) fn count_expansion(&mut self) -> Result<(), Error> {
+        crate::cancel::check_interrupt()?;
+        self.views.expansions += 1;
+        if self.views.open.len() < MAX_DEPTH && self.views.expansions <= MAX_EXPANSIONS {
+            return Ok(());
+        }
+        let message = format!(
+            "a statement can nest views and policies at most {MAX_DEPTH} deep, and use them at most {MAX_EXPANSIONS} times"
+        );
+        Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
+            .with_hint("Replace an inner view by a materialized view."))
+    }
+
     /// Binds the parsed query of a view in the view's scope.
     fn in_view<T>(
         &mut self,
@@ -58,19 +75,11 @@ impl Binder<'_> {
         view: &View,
         bind: impl FnOnce(&mut Self, &ast::Query) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        crate::cancel::check_interrupt()?;
         if self.views.open.contains(&table.id) {
             let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        self.views.expansions += 1;
-        if self.views.open.len() >= MAX_DEPTH || self.views.expansions > MAX_EXPANSIONS {
-            let message = format!(
-                "a statement can nest views at most {MAX_DEPTH} deep, and use them at most {MAX_EXPANSIONS} times"
-            );
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
-                .with_hint("Replace an inner view by a materialized view."));
-        }
+        self.count_expansion()?;
         let query = pinned::stored_query(&view.query, &view.names)?;
         let role = match view.security_invoker {
             Some(true) => CheckedAs::Invoker,

@@ -235,6 +235,8 @@ impl Editor<'_> {
                     }
                     let mut shape = self.table(id);
                     before.binder().rewrite_literals(&mut shape, &after)?;
+                    let conditions = shape.policies.iter_mut().flat_map(|it| it.using.iter_mut().chain(&mut it.check));
+                    conditions.for_each(|condition| condition.names.follow_labels(&before.catalog, &after));
                     if let Some(view) = &mut shape.view {
                         Arc::make_mut(&mut Arc::make_mut(view).names).follow_labels(&before.catalog, &after);
                     }

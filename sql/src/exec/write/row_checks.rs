@@ -1,20 +1,38 @@
-//! Checks a new row against the check options of the views that it is written through.
+//! Checks a new row against the policies of its table, and the check options of the views that it is written through.
 
 use crate::catalog::show_values;
 use crate::error::Error;
 use crate::exec::operator::evaluate_for_row;
 use crate::exec::{Frame, Reader, Run};
-use crate::plan::views::RowCheck;
+use crate::plan::views::{CheckStage, RowCheck};
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
+impl super::Changes<'_> {
+    /// 42501 unless the policies allow a new row. Call it after BEFORE triggers, and before the constraints.
+    pub(in crate::exec) async fn check_policies(
+        &mut self,
+        is_update: bool,
+        row: &mut Row,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let stage = if is_update { CheckStage::BeforeUpdate } else { CheckStage::BeforeInsert };
+        if self.checks.iter().all(|check| check.stage != stage) {
+            return Ok(());
+        }
+        self.writer.generate(row, &self.run.context)?;
+        check_row(self.checks, stage, row, self.run, transaction).await
+    }
+}
+
 pub(super) async fn check_row(
     checks: &[RowCheck],
+    stage: CheckStage,
     row: &Row,
     run: &Run,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    for check in checks {
+    for check in checks.iter().filter(|check| check.stage == stage) {
         let holds = match &check.computed {
             None => check.condition.holds(&run.scope(), row)?,
             Some(computed) => {

@@ -10,7 +10,7 @@ use from::LevelNames;
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
 use super::pinned::stored_query;
-use crate::catalog::Table;
+use crate::catalog::{PolicyCondition, Table};
 use crate::keywords::quote_ident;
 use crate::parse::cte_clauses::SearchAndCycle;
 use crate::parse::{column_name, fold, sort_order};
@@ -20,6 +20,7 @@ use crate::plan::level::{Level, Star};
 use crate::plan::name_scope::Clause;
 use crate::plan::output::order_expressions;
 use crate::plan::records::is_all_fields;
+use crate::plan::row_security::parse_condition;
 use crate::plan::select::bare_query;
 use crate::types::Type;
 
@@ -38,6 +39,8 @@ pub(in crate::plan) struct Layout {
     levels: Vec<LevelNames>,
     /// The CTEs in scope.
     ctes: Vec<String>,
+    /// The outermost level is the table of a policy, whose columns need a qualifier only in subqueries.
+    is_of_policy: bool,
 }
 
 /// The requirements on the result columns of a query.
@@ -70,8 +73,27 @@ impl Binder<'_> {
         let mut printer = Printer { binder: self, pretty, layout: Some(layout), is_of_domain: false, depth: 0 };
         let names = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
         let text = printer.query(&query, Results { names: &names, types: &[], are_names_visible: true })?;
-        Some(Vec::from_iter(text.split(BREAK).map(|line| line.trim_end_matches(' '))).join("\n") + ";")
+        Some(with_line_breaks(&text) + ";")
     }
+
+    /// See [`crate::context::EvalContext::policy_definition`].
+    pub fn print_policy(mut self, table: &Table, condition: &PolicyCondition) -> Option<String> {
+        let parsed = parse_condition(condition).ok()?;
+        (self.views.pinned, self.views.only_describes) = (Some(condition.names.clone().into()), true);
+        self.level = Level::of_policy(table, &condition.table);
+        let layout = Layout {
+            width: Some(0),
+            levels: vec![LevelNames::of_table(table)],
+            is_of_policy: true,
+            ..Layout::default()
+        };
+        let mut printer = Printer { binder: self, pretty: false, layout: Some(layout), is_of_domain: false, depth: 0 };
+        printer.condition(&parsed, Rank::Loose).map(|text| with_line_breaks(&text))
+    }
+}
+
+fn with_line_breaks(text: &str) -> String {
+    Vec::from_iter(text.split(BREAK).map(|line| line.trim_end_matches(' '))).join("\n")
 }
 
 fn has_clauses(query: &ast::Query) -> bool {

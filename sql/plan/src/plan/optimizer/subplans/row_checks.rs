@@ -1,4 +1,4 @@
-//! Plans the correlated subqueries in the conditions that new rows must meet.
+//! Plans the correlated subqueries and the calls in the conditions that new rows must meet.
 
 use super::Outer;
 use crate::catalog::Table;
@@ -14,15 +14,11 @@ impl Optimizer<'_, '_> {
         checks: &mut [RowCheck],
         table: &Table,
     ) -> Result<(), Error> {
-        for check in checks.iter_mut().filter(|check| check.condition.has_subquery()) {
+        for check in checks.iter_mut().filter(|it| it.condition.has_subquery() || it.condition.calls_routine()) {
             let layout: Vec<Id> = table.columns.iter().map(|it| self.new_column(&it.name, &it.ty)).collect();
-            let earlier = self.subqueries.len();
             let lowered = self.lower_expression(&check.condition, &layout, &mut Scopes::default())?;
-            // It would see the rows that the statement has already written.
-            if self.subqueries[earlier..].iter().any(|subquery| subquery.query.rel.reads(table)) {
-                let feature = "checking new rows with a correlated subquery on the table that is written";
-                return Err(Error::unsupported(feature, "Use an uncorrelated subquery, or a constraint."));
-            }
+            self.binder.views.checks_read_target |=
+                check.condition.has_subquery() && self.binder.repeated_tables.contains(&table.id);
             let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, held: 0.0 };
             check.computed = Some(self.computed(&lowered, &mut outer)?);
         }
