@@ -72,7 +72,7 @@ impl Binder<'_> {
         Ok(positions.into_iter().map(own).chain(objects).chain(self.uses()).collect())
     }
 
-    /// Binds a stored condition over the whole rows of `table`. It sees nothing of the statement, and reads the present.
+    /// Binds a stored condition over the whole rows of `table`. It sees no name of the statement, and reads no past.
     pub(super) fn stored_policy(
         &mut self,
         table: &Table,
