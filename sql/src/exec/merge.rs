@@ -31,6 +31,7 @@ pub async fn merge(
 ) -> Result<Written, Error> {
     let table = &plan.target.table;
     let mut changes = Changes::new(plan.target.clone(), None, run).calling(plan);
+    changes.checks = &plan.checks;
     if plan.target.triggers.is_some() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }

@@ -215,6 +215,11 @@ impl RowWriter {
         Ok(())
     }
 
+    /// Computes the generated columns of a whole row.
+    pub(super) fn generate(&self, row: &mut [Value], context: &StatementContext) -> Result<(), Error> {
+        generate(&self.target, &Scope::of(context), row)
+    }
+
     /// As [`complete`], for checks that may call routines.
     pub(super) async fn complete(
         &mut self,

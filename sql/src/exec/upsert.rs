@@ -67,6 +67,7 @@ impl<'a> Upserter<'a> {
         }
         let mut arbiters = Vec::with_capacity(rows.len());
         for row in &mut rows {
+            changes.check_policies(false, row, transaction).await?;
             changes.complete(self.target, row, transaction).await?;
             arbiters.push(self.arbiters(&scope, row)?);
         }
@@ -99,6 +100,7 @@ impl<'a> Upserter<'a> {
                     if rows.len() > 0 {
                         outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
                     }
+                    changes.check_policies(true, &mut new, transaction).await?;
                     changes.complete(self.target, &mut new, transaction).await?;
                     (Some(old), new)
                 }

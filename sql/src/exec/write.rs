@@ -35,6 +35,7 @@ use crate::plan::expression::Expr;
 use crate::plan::routine_call::Calls;
 use crate::plan::select::{SelectPlan, Source};
 use crate::plan::target::Target;
+use crate::plan::views::CheckStage;
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
 use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
@@ -55,7 +56,7 @@ pub struct Written {
 pub(super) struct Changes<'a> {
     writer: RowWriter,
     returning: Option<&'a Returning>,
-    checks: &'a [crate::plan::views::RowCheck],
+    pub(super) checks: &'a [crate::plan::views::RowCheck],
     pub(super) run: &'a Run,
     written: Written,
     /// Bytes of RETURNING's rows.
@@ -191,6 +192,9 @@ impl<'a> Changes<'a> {
         if self.triggers.is_some() && !Box::pin(self.before_row(old.as_ref(), new.as_mut(), transaction)).await? {
             return Ok(());
         }
+        if let Some(new) = new.as_mut().filter(|_| !self.checks.is_empty()) {
+            Box::pin(self.check_policies(old.is_some(), new, transaction)).await?;
+        }
         self.write(old, new, beside, transaction).await
     }
 
@@ -213,7 +217,7 @@ impl<'a> Changes<'a> {
         self.triggers.is_some()
     }
 
-    /// As [`Changes::make`], after [`Changes::before_row`].
+    /// As [`Changes::make`], after [`Changes::before_row`] and [`Changes::check_policies`].
     pub(super) async fn write(
         &mut self,
         old: Option<Found>,
@@ -241,7 +245,7 @@ impl<'a> Changes<'a> {
             Box::pin(triggers.after_row(old, new.as_deref(), self.run, transaction)).await?;
         }
         if let Some(new) = new.as_ref().filter(|_| !self.checks.is_empty()) {
-            Box::pin(row_checks::check_row(self.checks, new, self.run, transaction)).await?;
+            Box::pin(row_checks::check_row(self.checks, CheckStage::AfterWrite, new, self.run, transaction)).await?;
         }
         self.written.count += 1;
         if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {

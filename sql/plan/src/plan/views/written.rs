@@ -27,7 +27,18 @@ use crate::plan::output::Output;
 
 const WITH_CHECK_OPTION_VIOLATION: SqlState = SqlState::new("44000");
 
-/// A condition that every new row must meet. It is checked after the table's constraints.
+/// The rows that a [`RowCheck`] is for, and when it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckStage {
+    /// A policy for inserted rows: after BEFORE triggers, and before the table's constraints.
+    BeforeInsert,
+    /// The same for updated rows.
+    BeforeUpdate,
+    /// The check option of a view: for all new rows, after the constraints.
+    AfterWrite,
+}
+
+/// A condition that new rows must meet.
 #[derive(Clone, Debug)]
 pub struct RowCheck {
     /// Over the whole row. NULL counts as false.
@@ -37,6 +48,7 @@ pub struct RowCheck {
     pub error: Error,
     /// Whether the error's detail may show the row.
     pub shows_row: bool,
+    pub stage: CheckStage,
 }
 
 /// A view, or the base table, on the way from a statement to the rows.
@@ -310,7 +322,8 @@ impl Binder<'_> {
         let Some(written) = self.written_view(table).filter(|it| it.event != Some(TriggerEvent::Delete)) else {
             return Ok(Vec::new());
         };
-        let shows_row = self.context.rights()?.has(&table.acl, Privileges::SELECT, |_| false);
+        let (rights, stage) = (self.context.rights()?, CheckStage::AfterWrite);
+        let shows_row = rights.has(&table.acl, Privileges::SELECT, |_| false) && !table.enforces_policies(&rights);
         let (mut checks, mut is_cascaded) = (Vec::new(), false);
         for Layer { table, conditions, .. } in &written.layers {
             let option = table.view.as_ref().and_then(|view| view.check_option);
@@ -318,8 +331,10 @@ impl Binder<'_> {
             if (is_cascaded || option.is_some()) && !conditions.is_empty() {
                 let message = format!("new row violates check option for view \"{}\"", table.name);
                 let error = Error::new(WITH_CHECK_OPTION_VIOLATION, message);
-                checks
-                    .insert(0, RowCheck { condition: Expr::And(conditions.clone()), computed: None, error, shows_row });
+                checks.insert(
+                    0,
+                    RowCheck { condition: Expr::And(conditions.clone()), computed: None, error, shows_row, stage },
+                );
             }
         }
         Ok(checks)

@@ -230,7 +230,9 @@ impl Printer<'_> {
                 }
                 _ => return None,
             };
-            return Some(self.layout().levels.get(depth)?.reference(column));
+            let (text, name) = self.layout().levels.get(depth)?.reference(column);
+            let is_bare = self.layout().is_of_policy && self.binder.outer.is_empty();
+            return Some((if is_bare { quote_ident(&name) } else { text }, name));
         }
         None
     }

@@ -33,6 +33,14 @@ struct RelationNames {
 }
 
 impl LevelNames {
+    /// The names of a level whose only relation is this table.
+    pub(super) fn of_table(table: &crate::catalog::Table) -> LevelNames {
+        let columns = table.columns.iter().map(|column| column.name.clone()).collect();
+        let (source, alias) = (quote_ident(&table.name), table.name.clone());
+        let relation = RelationNames { source, alias, needs_alias: false, columns, needs_columns: false };
+        LevelNames { relations: vec![relation], merged: Vec::new() }
+    }
+
     pub(super) fn alias(&self, relation: usize) -> String {
         quote_ident(&self.relations[relation].alias)
     }
