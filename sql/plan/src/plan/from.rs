@@ -15,6 +15,7 @@ use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
+use crate::parse::ddl::PolicyCommand;
 use crate::parse::{TableName, fold};
 use crate::storage::Past;
 use crate::virtual_tables::Resolved;
@@ -147,10 +148,15 @@ impl Binder<'_> {
             _ => {}
         }
         let relation = self.reading(&table, None, On::Columns);
-        Ok((self.stored_source(&table, None)?, relation))
+        let mut source = self.stored_source(&table, None)?;
+        if let Source::Table(access) = &mut source {
+            let commands = [PolicyCommand::Update, PolicyCommand::Select];
+            access.policies = self.policy_filter(&table, &commands[usize::from(!is_locked)..])?;
+        }
+        Ok((source, relation))
     }
 
-    /// The rows of a table, a view or a materialized view.
+    /// The rows of a table, a view or a materialized view. The caller adds the policies of a table.
     pub(super) fn stored_source(&mut self, table: &Arc<Table>, past: Option<Arc<dyn Past>>) -> Result<Source, Error> {
         match table.view.as_ref().filter(|_| !self.views.only_describes) {
             Some(view) if !view.is_materialized => Ok(self.view_rows(table, view)?.into_source()),
