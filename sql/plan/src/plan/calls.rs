@@ -145,8 +145,22 @@ impl Binder<'_> {
         self.call_with(name, arguments.into())
     }
 
+    /// Casts `regclass` and its kind to text, for functions that print any value. The values alone are only OIDs.
+    fn object_names_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
+        let element = value.ty.element().unwrap_or(&value.ty);
+        if !matches!(element, Type::Regclass | Type::Regtype) && !element.is_named_oid() {
+            return Ok(value);
+        }
+        let ty = if value.ty.element().is_some() { Type::Text.array() } else { Type::Text };
+        Ok(Typed::new(self.coerce(value, &ty, CastContext::Explicit)?, ty))
+    }
+
     /// Calls a function of the registry.
-    pub(super) fn call_with(&mut self, name: &str, given: Arguments) -> Result<Typed, Error> {
+    pub(super) fn call_with(&mut self, name: &str, mut given: Arguments) -> Result<Typed, Error> {
+        if matches!(name, "format" | "concat" | "concat_ws" | "quote_literal" | "quote_nullable" | "array_to_string") {
+            let values = given.values.into_iter().map(|value| self.object_names_as_text(value));
+            given.values = values.collect::<Result<_, _>>()?;
+        }
         let types: Vec<Type> = given.values.iter().map(|argument| argument.ty.clone()).collect();
         let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
         let ResolvedCall { function, sources, procedure } =
