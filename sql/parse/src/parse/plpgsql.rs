@@ -83,6 +83,7 @@ pub fn parse(body: &str, signature: &Signature) -> Result<Program, Error> {
         enclosing: Vec::new(),
         depth: 0,
         transaction_control: None,
+        shadowing: Vec::new(),
     };
     parser.program().map_err(|mut error| {
         let line = parser.lexemes[parser.next.saturating_sub(1)].line;
@@ -112,6 +113,7 @@ struct BodyParser<'a> {
     enclosing: Vec<Enclosing>,
     depth: usize,
     transaction_control: Option<u32>,
+    shadowing: Vec<(String, u32)>,
 }
 
 impl<'a> BodyParser<'a> {
@@ -156,6 +158,7 @@ impl<'a> BodyParser<'a> {
             variable_conflict,
             print_strict_params,
             transaction_control: self.transaction_control,
+            shadowing: std::mem::take(&mut self.shadowing),
         })
     }
 

@@ -308,7 +308,8 @@ impl Binder<'_> {
         let definitions = types.filter_map(|ty| Some(ty.definition(catalog)?.object.id()));
         self.rely_on_rows(definitions.chain([routine.id]));
         self.routines.push(routine.clone());
-        if let (Some(readings), Some(at)) = (&mut self.readings, position) {
+        // A view pins its routines by their ids, and keeps the names as they are written.
+        if let (Some(readings), Some(at), None) = (&mut self.readings, position, &self.views.recorded) {
             readings.push((at, Value::text(qualified_name(&routine.schema.name, &routine.name))));
         }
     }

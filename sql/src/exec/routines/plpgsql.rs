@@ -17,13 +17,13 @@ mod variables;
 use std::sync::Arc;
 
 use self::call_stack::Location;
-use self::compile::{Compiled, TRIGGER_VARIABLES};
+use self::compile::{Compiled, TRIGGER_VARIABLES, body_of};
 use self::control::Flow;
-use self::raise::Caught;
+use self::raise::{Caught, extra_check};
 use self::variables::State;
 use super::Invocation;
 use super::trigger_call::TriggerCall;
-use crate::answer::Column;
+use crate::answer::{Column, NoticeMessage};
 use crate::catalog::Routine;
 use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
@@ -192,5 +192,17 @@ fn trigger_state(call: &TriggerCall<'_>, compiled: &Compiled) -> Result<State, E
 
 /// Checks a body when its routine is created: the syntax, the declared types, and that all statements are supported.
 pub(crate) fn validate(routine: &Routine, context: &StatementContext) -> Result<(), Error> {
-    Compiled::of_definition(routine, context).map(drop)
+    let compiled = Compiled::of_definition(routine, context)?;
+    let Some(severity) = extra_check(context, "shadowed_variables") else { return Ok(()) };
+    for (name, position) in &compiled.program.shadowing {
+        let message = format!("variable \"{name}\" shadows a previously defined variable");
+        let fields = Error::new(SqlState::DUPLICATE_ALIAS, message).at(*position).within_query(body_of(routine)?, 0);
+        if severity == "ERROR" {
+            return Err(fields);
+        }
+        if context.settings.shows_notice(severity) {
+            context.remembered.routines.state().notices.push(NoticeMessage { severity, fields });
+        }
+    }
+    Ok(())
 }

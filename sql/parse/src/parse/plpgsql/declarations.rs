@@ -37,7 +37,11 @@ impl BodyParser<'_> {
         if self.peek().name().is_some_and(|name| self.namespace.local(self.scope, name).is_some()) {
             return Err(self.near("duplicate declaration"));
         }
-        self.name()
+        let (position, name) = (self.position(), self.name()?);
+        if self.resolve(&[&name]).is_some() {
+            self.shadowing.push((name.clone(), position));
+        }
+        Ok(name)
     }
 
     fn declaration(&mut self) -> Result<Option<Slot>, Error> {

@@ -23,6 +23,8 @@ pub struct Program {
     pub print_strict_params: Option<bool>,
     /// The position of the first COMMIT or ROLLBACK.
     pub transaction_control: Option<u32>,
+    /// The names and positions of the declarations that hide another variable.
+    pub shadowing: Vec<(String, u32)>,
 }
 
 impl Program {

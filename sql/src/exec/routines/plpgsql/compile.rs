@@ -84,7 +84,7 @@ pub(super) struct Compiled {
     pub conversions: Mutex<Vec<Conversion>>,
 }
 
-fn body_of(routine: &Routine) -> Result<&str, Error> {
+pub(super) fn body_of(routine: &Routine) -> Result<&str, Error> {
     match &routine.body {
         RoutineBody::Text(body) => Ok(body),
         _ => Err(Error::new(SqlState::new("42P13"), "inline SQL function body only valid for language SQL")),

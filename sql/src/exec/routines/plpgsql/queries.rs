@@ -10,6 +10,7 @@ use super::Interpreter;
 use super::call_stack::statement_line;
 use super::compile::{Declared, is_transaction_command, refuse_statement};
 use super::convert::text_of;
+use super::raise::extra_check;
 use super::variables::{Numbered, field_of, scope_of};
 use crate::board::locked;
 use crate::catalog::Routine;
@@ -86,6 +87,10 @@ impl Variables for ReadVariables {
 
 fn changes_rows(command: &str) -> bool {
     matches!(command, "INSERT" | "UPDATE" | "DELETE" | "MERGE")
+}
+
+fn not_implemented(statement: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("EXECUTE of {statement} is not implemented"))
 }
 
 fn no_data_to_return() -> Error {
@@ -177,7 +182,8 @@ impl Interpreter<'_, '_> {
     }
 
     pub(super) async fn sql_statement(&mut self, id: SqlId, into: Option<&IntoClause>) -> Result<(), Error> {
-        let extra_check = into.filter(|into| !into.strict).and_then(|_| self.extra_check("too_many_rows"));
+        let context = self.invocation.context();
+        let extra_check = into.filter(|into| !into.strict).and_then(|_| extra_check(context, "too_many_rows"));
         let limit = into.map_or(0, |into| if into.strict || extra_check.is_some() { 2 } else { 1 });
         let Executed { rows, columns, count, command, plan } = self.run_embedded(id, Some(limit)).await?;
         if command == "SELECT" && columns.is_some() || changes_rows(command) {
@@ -248,14 +254,8 @@ impl Interpreter<'_, '_> {
         let parsed = parse_in(&text, Some(self.invocation.context().database()));
         let parsed = parsed.map_err(|error| in_statement(error, &text))?;
         for statement in parsed.iter().map(|parsed| &*parsed.statement) {
-            let refusal =
-                |what| Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("EXECUTE of {what} is not implemented"));
             if is_transaction_command(statement) {
-                return Err(refusal("transaction commands"));
-            }
-            if matches!(statement, Statement::Ddl(ddl) if ddl.tag == "SELECT INTO") {
-                return Err(refusal("SELECT ... INTO")
-                    .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
+                return Err(not_implemented("transaction commands"));
             }
             refuse_statement(statement)?;
         }
@@ -292,6 +292,12 @@ impl Interpreter<'_, '_> {
         using: &[SqlId],
     ) -> Result<(), Error> {
         let dynamic = self.dynamic(text, using).await?;
+        let creates_table =
+            |statement: &Statement| matches!(statement, Statement::Ddl(ddl) if ddl.tag == "SELECT INTO");
+        if dynamic.statements.last().is_some_and(|last| creates_table(&last.parsed.statement)) {
+            return Err(not_implemented("SELECT ... INTO")
+                .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
+        }
         let last = self.run_dynamic(&dynamic, &dynamic.statements, into.is_none().then_some(0)).await?;
         self.row_count = last.as_ref().map_or(0, |last| last.count);
         let Some(into) = into else { return Ok(()) };

@@ -5,6 +5,7 @@ use super::call_stack::{Place, call_stack};
 use super::control::Flow;
 use crate::answer::NoticeMessage;
 use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
 use crate::parse::plpgsql::{
     Block, Diagnostic, Exceptions, Handler, Raise, RaiseLevel, RaiseOption, SqlId, Target, condition_codes,
 };
@@ -27,6 +28,16 @@ fn code_named(name: &str) -> Result<SqlState, Error> {
     let is_code = name.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
     let code = SqlState::parse(name).filter(|_| is_code).or_else(|| condition_codes(name).next());
     code.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized exception condition \"{name}\"")))
+}
+
+/// The severity of a check that `plpgsql.extra_errors` or `plpgsql.extra_warnings` switches on.
+pub(super) fn extra_check(context: &StatementContext, name: &str) -> Option<&'static str> {
+    let is_on = |setting: &str| {
+        let checks = context.settings.get(setting).unwrap_or_default();
+        checks.split(',').any(|check| [name, "all"].iter().any(|it| it.eq_ignore_ascii_case(check.trim())))
+    };
+    let levels = [("plpgsql.extra_errors", "ERROR"), ("plpgsql.extra_warnings", "WARNING")];
+    levels.into_iter().find(|(setting, _)| is_on(setting)).map(|(_, severity)| severity)
 }
 
 impl Interpreter<'_, '_> {
@@ -128,21 +139,12 @@ impl Interpreter<'_, '_> {
         self.invocation.notice(NoticeMessage { severity, fields: error.with_context(call_stack()) })
     }
 
-    /// The severity of a check that `plpgsql.extra_errors` or `plpgsql.extra_warnings` switches on.
-    pub(super) fn extra_check(&self, name: &str) -> Option<&'static str> {
-        let is_on = |setting: &str| {
-            let checks = self.invocation.context().settings.get(setting).unwrap_or_default();
-            checks.split(',').any(|check| [name, "all"].iter().any(|it| it.eq_ignore_ascii_case(check.trim())))
-        };
-        let levels = [("plpgsql.extra_errors", "ERROR"), ("plpgsql.extra_warnings", "WARNING")];
-        levels.into_iter().find(|(setting, _)| is_on(setting)).map(|(_, severity)| severity)
-    }
-
     /// The check `strict_multi_assignment`.
     pub(super) fn check_width(&self, sources: usize, targets: usize) -> Result<(), Error> {
-        let Some(severity) = (sources != targets).then(|| self.extra_check("strict_multi_assignment")).flatten() else {
+        if sources == targets {
             return Ok(());
-        };
+        }
+        let Some(severity) = extra_check(self.invocation.context(), "strict_multi_assignment") else { return Ok(()) };
         let setting = if severity == "ERROR" { "extra_errors" } else { "extra_warnings" };
         let message = "number of source and target fields in assignment does not match";
         let error = Error::new(SqlState::DATATYPE_MISMATCH, message)
