@@ -42,6 +42,7 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
             | Token::EscapedStringLiteral(_)
             | Token::Placeholder(_)
             | Token::Period => {}
+            Token::Word(_) if super::dialect::is_isnull(token) => chain.others += 1,
             Token::Word(word) => match word.keyword {
                 // Behind them, comparisons begin anew.
                 Keyword::AND | Keyword::OR => {

@@ -12,9 +12,14 @@ use sqlparser::ast::{CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOpera
 use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::string_calls;
+
+/// Whether it is the postfix operator ISNULL, which the library would read as an alias.
+pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
+    matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
+}
 
 /// `INTERVAL(p) 'text'` as the cast that it stands for. The library would drop the precision.
 fn interval_with_precision(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
@@ -299,6 +304,10 @@ impl Dialect for QuorateDialect {
 
     /// The library takes an IN list that begins with a subquery for that subquery.
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
+        if is_isnull(parser.peek_token_ref()) {
+            parser.advance_token();
+            return Some(Ok(Expr::IsNull(Box::new(expr.clone()))));
+        }
         let negated = parser.peek_keyword(Keyword::NOT);
         let word = usize::from(negated);
         if matches!(&parser.peek_nth_token_ref(word).token, Token::Word(word) if word.keyword == Keyword::IN)
@@ -319,6 +328,9 @@ impl Dialect for QuorateDialect {
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
         if string_calls::sees_similar_clause(parser) {
             return Some(Ok(self.prec_unknown()));
+        }
+        if is_isnull(parser.peek_token_ref()) {
+            return Some(Ok(self.prec_value(Precedence::Is)));
         }
         self.postgresql.get_next_precedence(parser)
     }
