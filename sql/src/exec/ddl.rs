@@ -90,8 +90,8 @@ pub(crate) async fn run(
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,
         Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade).await?,
-        Change::CreateSchema { name, if_not_exists, owner } => {
-            editor.create_schema(name.as_deref(), *if_not_exists, owner.as_ref()).await?
+        Change::CreateSchema { name, if_not_exists, owner, elements } => {
+            editor.create_schema(name.as_deref(), *if_not_exists, owner.as_ref(), elements).await?
         }
         Change::RenameSchema { name, to } => editor.rename_schema(name, to)?,
         Change::DropSchemas { names, if_exists, cascade } => editor.drop_schemas(names, *if_exists, *cascade).await?,

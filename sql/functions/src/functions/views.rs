@@ -1,6 +1,8 @@
 //! Describes views: `pg_get_viewdef` and the functions that tell whether a relation is updatable.
 
 use super::catalog::oid;
+use crate::catalog::definition::qualified_name;
+use crate::catalog::oids;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::value::Value;
@@ -19,6 +21,18 @@ pub(super) fn definition(context: &dyn EvalContext, arguments: &[Value]) -> Resu
     };
     let table = context.catalog().and_then(|catalog| catalog.table_by_id(id));
     Ok(table.and_then(|table| context.view_definition(table, pretty, width)).map_or(Value::Null, Value::text))
+}
+
+/// `pg_get_ruledef`. The only rules are those that define views.
+pub(super) fn rule_definition(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
+    let (rule, pretty) = (oid(&arguments[0]), arguments.get(1) == Some(&Value::Bool(true)));
+    let view = context.catalog().and_then(|catalog| catalog.table_by_id(rule & !oids::view_rule(0)));
+    let definition = view.filter(|view| oids::view_rule(view.id) == rule).and_then(|view| {
+        let name = if pretty { context.relation_name(view.id)? } else { qualified_name(&view.schema.name, &view.name) };
+        let query = context.view_definition(view, pretty, Some(0))?;
+        Some(format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}"))
+    });
+    Ok(definition.map_or(Value::Null, Value::text))
 }
 
 /// `pg_relation_is_updatable`: 4 for UPDATE, 8 for INSERT and 16 for DELETE.

@@ -13,6 +13,7 @@ pub use routine::{
     CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType, RoutineAction, RoutineBody,
     RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility, SettingClause, WrittenType,
 };
+pub use schema::SchemaElement;
 use serde::{Deserialize, Serialize};
 pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
 pub use types::{DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
@@ -91,6 +92,7 @@ pub enum Change {
         name: Option<String>,
         if_not_exists: bool,
         owner: Option<RoleName>,
+        elements: Vec<SchemaElement>,
     },
     RenameSchema {
         name: String,

@@ -128,7 +128,7 @@ impl Printer<'_> {
         }
     }
 
-    fn list<'e>(&mut self, items: impl Iterator<Item = (&'e ast::Expr, &'e Type)>) -> Option<String> {
+    pub(super) fn list<'e>(&mut self, items: impl Iterator<Item = (&'e ast::Expr, &'e Type)>) -> Option<String> {
         let items = items.map(|(item, ty)| self.converted(item, ty).map(|piece| self.within(piece, Rank::Loose)));
         Some(items.collect::<Option<Vec<_>>>()?.join(", "))
     }

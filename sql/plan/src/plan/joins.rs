@@ -2,10 +2,13 @@
 //!
 //! Conditions go down to the relation that they are about, as far as outer joins allow, so that its rows are found by key where that is possible.
 
+mod aliases;
+
+pub(super) use aliases::JoinAlias;
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::access::conjuncts;
-use super::binder::{Binder, Typed};
+use super::binder::Binder;
 use super::expression::Expr;
 use super::level::{Merged, Star};
 use super::name_scope::Clause;
@@ -129,7 +132,7 @@ impl Binder<'_> {
                 Some(left) => join(left, right, JoinKind::Inner, Vec::new()),
             });
         }
-        Ok(())
+        self.level.require_unique_names(0)
     }
 
     fn table_with_joins(
@@ -163,20 +166,17 @@ impl Binder<'_> {
                     on = conjuncts(Some(self.bind_condition(condition, Clause::Join.seeing(begin..end))?));
                     Vec::new()
                 }
-                JoinConstraint::Using(names) => names
+                JoinConstraint::Using(names) | JoinConstraint::UsingAlias(names, _) => names
                     .iter()
                     .map(|name| {
                         let ident = name.0.first().and_then(|part| part.as_ident()).filter(|_| name.0.len() == 1);
                         ident.cloned().ok_or_else(|| Error::syntax(format!("syntax error at or near \"{name}\"")))
                     })
                     .collect::<Result<_, _>>()?,
-                JoinConstraint::UsingAlias(..) => {
-                    return Err(Error::unsupported("an alias after USING", "Leave the columns unqualified."));
-                }
                 JoinConstraint::Natural => self.common_names(&star, &right_star),
                 JoinConstraint::None => Vec::new(),
             };
-            if matches!(constraint, JoinConstraint::Using(_))
+            if !matches!(constraint, JoinConstraint::Natural)
                 && let Some(again) =
                     (1..using.len()).find(|n| using[..*n].iter().any(|name| fold(name) == fold(&using[*n])))
             {
@@ -191,6 +191,9 @@ impl Binder<'_> {
                 // In front of everything that either side has, also of what earlier joins have merged.
                 star.insert(place, Star::Merged(self.level.merged.len() - 1));
             }
+            if let JoinConstraint::UsingAlias(_, alias) = constraint {
+                self.level.name_using(alias, begin..end, &star[..using.len()]);
+            }
             tree = join(tree, right, kind, on);
             if matches!(kind, JoinKind::Right | JoinKind::Full) {
                 self.level.nullable.extend(begin..middle);
@@ -204,10 +207,11 @@ impl Binder<'_> {
 
     fn factor(&mut self, factor: &TableFactor, sources: &mut Vec<Source>) -> Result<(FromTree, Vec<Star>), Error> {
         if let TableFactor::NestedJoin { table_with_joins, alias } = factor {
-            if alias.is_some() {
-                return Err(Error::unsupported("an alias of a join", "Put the join into a subquery with an alias."));
-            }
-            return self.table_with_joins(table_with_joins, sources);
+            let first = self.level.relations.len();
+            let (tree, star) = self.table_with_joins(table_with_joins, sources)?;
+            let Some(alias) = alias else { return Ok((tree, star)) };
+            self.level.require_unique_names(first)?;
+            return Ok((tree, self.level.name_join(alias, first..self.level.relations.len(), &star)?));
         }
         // Functions see what is on their left, with or without the word LATERAL.
         let visible = match factor {
@@ -226,10 +230,6 @@ impl Binder<'_> {
                 node.without_level();
             }
         }
-        if self.level.relations.iter().any(|other| other.alias == relation.alias && other.schema == relation.schema) {
-            let message = format!("table name \"{}\" specified more than once", relation.alias);
-            return Err(Error::new(SqlState::DUPLICATE_ALIAS, message));
-        }
         let number = self.level.relations.len();
         if matches!(factor, TableFactor::Derived { subquery, .. } if !matches!(*subquery.body, ast::SetExpr::Values(_)))
         {
@@ -242,16 +242,9 @@ impl Binder<'_> {
         Ok((FromTree::Relation(number), star))
     }
 
-    fn star_name(&self, star: &Star) -> &str {
-        match star {
-            Star::Column { relation, column } => &self.level.relations[*relation].shown_columns()[*column].name,
-            Star::Merged(n) => &self.level.merged[*n].name,
-        }
-    }
-
     fn common_names(&self, left: &[Star], right: &[Star]) -> Vec<ast::Ident> {
-        let is_there = |name: &str| right.iter().any(|star| self.star_name(star) == name);
-        let names = left.iter().map(|star| self.star_name(star)).filter(|name| is_there(name));
+        let is_there = |name: &str| right.iter().any(|star| self.level.star_name(*star) == name);
+        let names = left.iter().map(|star| self.level.star_name(*star)).filter(|name| is_there(name));
         names.map(|name| ast::Ident::with_quote('"', name)).collect()
     }
 
@@ -268,35 +261,26 @@ impl Binder<'_> {
         let text = fold(name);
         let relations = left.start..right.end;
         // All columns of that name on both sides, those that an earlier USING has merged too: a name that is left twice is ambiguous below.
-        let hides: Vec<(usize, usize)> = (left.start..right.end)
-            .flat_map(|relation| {
-                (0..self.level.relations[relation].shown_columns().len()).map(move |column| (relation, column))
-            })
-            .filter(|(relation, column)| self.level.relations[*relation].shown_columns()[*column].name == text)
-            .collect();
-        let mut side = |range: std::ops::Range<usize>, side: &str| -> Result<Typed, Error> {
-            let found = self.within(Clause::Join.seeing(range), |binder| binder.column(std::slice::from_ref(name)));
-            found.map_err(|error| {
-                if error.code != SqlState::UNDEFINED_COLUMN {
-                    return error;
-                }
+        let hides =
+            self.within(Clause::Join.seeing(relations.clone()), |binder| binder.level.candidates(None, &text))?;
+        let mut side = |range: std::ops::Range<usize>, side: &str| -> Result<Star, Error> {
+            let found = self.within(Clause::Join.seeing(range), |binder| binder.level.find_star(None, &text));
+            let missing = || {
                 let message = format!("column \"{text}\" specified in USING clause does not exist in {side} table");
-                self.locate_at(Error::new(SqlState::UNDEFINED_COLUMN, message), position)
-            })
+                Error::new(SqlState::UNDEFINED_COLUMN, message)
+            };
+            found.and_then(|found| found.ok_or_else(missing)).map_err(|error| self.locate_at(error, position))
         };
-        let (left, right) = (side(left, "left")?, side(right, "right")?);
+        let sides = [side(left, "left")?, side(right, "right")?];
+        let [left, right] = sides.map(|side| self.level.typed(side, position));
         let ty = common_type("JOIN/USING", &[left.ty.clone(), right.ty.clone()])?;
         let condition = self.binary(BinaryOp::Equal, left.clone(), right.clone())?.expr;
         let collation = left.collation.merge(&right.collation);
-        let origin_of = |side: &Typed| match &side.expr {
-            _ if side.ty != ty => None,
-            Expr::Column(place) => Some((self.level.used[*place].relation, self.level.used[*place].column)),
-            other => self.level.merged.iter().rfind(|merged| super::select::same(&merged.expr, other))?.origin,
-        };
+        let (of_left, of_right) = ((left.ty == ty).then_some(sides[0]), (right.ty == ty).then_some(sides[1]));
         let origin = match kind {
-            JoinKind::Inner => origin_of(&left).or_else(|| origin_of(&right)),
-            JoinKind::Left => origin_of(&left),
-            JoinKind::Right => origin_of(&right),
+            JoinKind::Inner => of_left.or(of_right),
+            JoinKind::Left => of_left,
+            JoinKind::Right => of_right,
             JoinKind::Full => None,
         };
         let left = self.coerce(left, &ty, CastContext::Implicit)?;
@@ -306,14 +290,8 @@ impl Binder<'_> {
             JoinKind::Right => right,
             JoinKind::Full => Expr::Coalesce(vec![left, right]),
         };
-        let merged_before: Vec<usize> = (0..self.level.merged.len())
-            .filter(|n| self.level.merged[*n].hides.iter().all(|one| hides.contains(one)))
-            .collect();
-        star.retain(|star| match star {
-            Star::Column { relation, column } => !hides.contains(&(*relation, *column)),
-            Star::Merged(n) => !merged_before.contains(n),
-        });
-        self.level.merged.push(Merged { name: text, expr, ty, collation, hides, relations, origin });
+        star.retain(|star| !sides.contains(star));
+        self.level.merged.push(Merged { name: text, expr, ty, collation, hides, sides, relations, origin });
         Ok(condition)
     }
 

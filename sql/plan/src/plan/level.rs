@@ -8,6 +8,7 @@ use super::binder::Typed;
 use super::collation::Collation;
 use super::domains::Declaration;
 use super::expression::Expr;
+use super::joins::JoinAlias;
 use super::name_scope::{Clause, NameScope};
 use super::relational::{Frame, WindowFunction};
 use crate::answer::Column;
@@ -112,12 +113,14 @@ pub struct Merged {
     pub ty: Type,
     /// The merged collation of both sides.
     pub collation: Collation,
-    /// The columns that it stands for: relation and column. An unqualified name means it, and `*` gives it once.
-    pub hides: Vec<(usize, usize)>,
+    /// The columns that it stands for. An unqualified name means it, and `*` gives it once.
+    pub hides: Vec<Star>,
+    /// The two columns that are compared.
+    pub sides: [Star; 2],
     /// The relations of its join.
     pub relations: std::ops::Range<usize>,
     /// The column whose value it has without a conversion, if there is one.
-    pub origin: Option<(usize, usize)>,
+    pub origin: Option<Star>,
 }
 
 /// A call of an aggregate function.
@@ -136,7 +139,7 @@ pub struct AggregateCall {
 }
 
 /// A column of `*`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Star {
     /// A relation's.
     Column {
@@ -147,6 +150,13 @@ pub enum Star {
     },
     /// One made by USING, by its place in [`Level::merged`].
     Merged(usize),
+    /// One of a join with an alias.
+    Joined {
+        /// The alias, by its place in [`Level::join_aliases`].
+        join: usize,
+        /// The column in it.
+        column: usize,
+    },
 }
 
 /// A window function's call.
@@ -189,6 +199,8 @@ pub struct Level {
     pub(super) locked: Vec<Option<String>>,
     /// Columns made by USING.
     pub merged: Vec<Merged>,
+    /// The aliases of joins, inner ones first.
+    pub(super) join_aliases: Vec<JoinAlias>,
     /// What `*` stands for.
     pub star: Vec<Star>,
     /// WINDOW.
@@ -222,6 +234,7 @@ impl Level {
             scalar_functions: Vec::new(),
             locked: Vec::new(),
             merged: Vec::new(),
+            join_aliases: Vec::new(),
             aggregates: Vec::new(),
             windows: Vec::new(),
             sets: Vec::new(),
@@ -240,45 +253,84 @@ impl Level {
         name: &str,
         position: Option<u32>,
     ) -> Result<Option<Typed>, Error> {
-        let named = |relation: &Relation| {
-            qualifier.is_none_or(|(schema, table)| {
-                relation.alias == *table && schema.is_none_or(|schema| relation.schema.as_ref() == Some(schema))
-            })
-        };
-        if let Some((_, table)) = qualifier
-            && self.visible().filter(|relation| named(&self.relations[*relation])).count() > 1
-        {
-            return Err(super::names::ambiguous_table(table));
-        }
-        let mut found: Vec<(usize, usize)> = Vec::new();
-        for relation in self.visible() {
-            let candidate = &self.relations[relation];
-            if named(candidate) {
-                let columns = candidate.shown_columns().iter().enumerate().filter(|(_, column)| column.name == name);
-                found.extend(columns.map(|(column, _)| (relation, column)));
-            }
-        }
+        Ok(self.find_star(qualifier, name)?.map(|star| self.typed(star, position)))
+    }
+
+    /// As [`Level::find`], without using the column.
+    pub(super) fn find_star(
+        &self,
+        qualifier: Option<(Option<&String>, &String)>,
+        name: &str,
+    ) -> Result<Option<Star>, Error> {
+        let found = self.candidates(qualifier, name)?;
         if qualifier.is_none() {
             // The latest merge of a name stands for the earlier ones; others may be about relations that cannot be seen from here.
-            let stands_for_all = |merged: &&Merged| {
-                merged.name == name
-                    && merged.hides.iter().any(|hidden| found.contains(hidden))
-                    && found.iter().all(|column| merged.hides.contains(column))
+            let stands_for_all = |merged: &Merged| {
+                merged.name == name && !found.is_empty() && found.iter().all(|column| merged.hides.contains(column))
             };
-            if let Some(merged) = self.merged.iter().rev().find(stands_for_all) {
-                let collation = merged.collation.clone();
-                return Ok(Some(Typed { collation, ..Typed::new(merged.expr.clone(), merged.ty.clone()) }));
+            if let Some(merged) = self.merged.iter().rposition(stands_for_all) {
+                return Ok(Some(Star::Merged(merged)));
             }
         }
         match found[..] {
             [] => Ok(None),
-            [(relation, column)] => {
+            [star] => Ok(Some(star)),
+            _ => Err(Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
+        }
+    }
+
+    /// The visible columns with this name, before USING merges any.
+    pub(super) fn candidates(
+        &self,
+        qualifier: Option<(Option<&String>, &String)>,
+        name: &str,
+    ) -> Result<Vec<Star>, Error> {
+        let (mut found, mut tables) = (Vec::new(), 0);
+        for relation in self.visible() {
+            let candidate = &self.relations[relation];
+            let is_meant = qualifier.is_none_or(|(schema, table)| {
+                candidate.alias == *table && schema.is_none_or(|schema| candidate.schema.as_ref() == Some(schema))
+            });
+            if is_meant && !self.is_behind_alias(relation) {
+                let columns = candidate.shown_columns().iter().enumerate().filter(|(_, column)| column.name == name);
+                found.extend(columns.map(|(column, _)| Star::Column { relation, column }));
+                tables += 1;
+            }
+        }
+        for (join, alias) in self.visible_aliases() {
+            if qualifier.map_or(alias.hides_relations, |(schema, table)| schema.is_none() && alias.name == *table) {
+                found.extend(self.joined_columns(join).into_iter().filter(|star| self.star_name(*star) == name));
+                tables += 1;
+            }
+        }
+        match qualifier {
+            Some((_, table)) if tables > 1 => Err(super::names::ambiguous_table(table)),
+            _ => Ok(found),
+        }
+    }
+
+    pub(super) fn star_name(&self, star: Star) -> &str {
+        match star {
+            Star::Column { relation, column } => &self.relations[relation].shown_columns()[column].name,
+            Star::Merged(merged) => &self.merged[merged].name,
+            Star::Joined { join, column } => &self.join_aliases[join].columns[column].0,
+        }
+    }
+
+    /// The value and type of a column.
+    pub(super) fn typed(&mut self, star: Star, position: Option<u32>) -> Typed {
+        match star {
+            Star::Column { relation, column } => {
                 let found = &self.relations[relation].shown_columns()[column];
                 let (ty, collation) = (found.ty.clone(), Collation::of_column(found.collation.as_ref()));
                 let declaration = found.declaration;
-                Ok(Some(Typed { collation, declaration, ..Typed::new(self.value(relation, column, position), ty) }))
+                Typed { collation, declaration, ..Typed::new(self.value(relation, column, position), ty) }
             }
-            _ => Err(Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
+            Star::Merged(merged) => {
+                let Merged { expr, ty, collation, .. } = &self.merged[merged];
+                Typed { collation: collation.clone(), ..Typed::new(expr.clone(), ty.clone()) }
+            }
+            Star::Joined { join, column } => self.typed(self.join_aliases[join].columns[column].1, position),
         }
     }
 
@@ -291,6 +343,7 @@ impl Level {
         self.visible()
             .map(|place| &self.relations[place])
             .any(|relation| relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema))
+            || (schema.is_none() && self.join_named(alias).is_some())
     }
 
     /// The value of a shown column.

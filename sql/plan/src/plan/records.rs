@@ -100,6 +100,24 @@ impl Level {
         let otherwise = Box::new(Expr::Constant(Value::Null));
         Typed { expr: Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, ..row }
     }
+
+    /// The same for the columns of a join with an alias.
+    fn joined_row(&mut self, join: usize, position: Option<u32>) -> Typed {
+        let (mut fields, mut items) = (Vec::new(), Vec::new());
+        for star in self.joined_columns(join) {
+            let Typed { expr, ty, .. } = self.typed(star, position);
+            fields.push(Field::new(self.star_name(star).to_owned(), ty));
+            items.push(expr);
+        }
+        let (row, relations) = (construct(Type::record(fields), items), self.join_aliases[join].relations.clone());
+        if !relations.clone().all(|relation| self.nullable.contains(&relation)) {
+            return row;
+        }
+        let is_present =
+            |relation| Expr::IsNull { operand: Box::new(Expr::Column(self.presence_place(relation))), negated: true };
+        let branches = vec![(Expr::Or(relations.map(is_present).collect()), row.expr)];
+        Typed { expr: Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) }, ..row }
+    }
 }
 
 impl Binder<'_> {
@@ -111,8 +129,11 @@ impl Binder<'_> {
                 let relation = &level.relations[*n];
                 relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema)
             };
-            let Some(relation) = level.visible().find(is_named) else { continue };
-            let mut row = level.whole_row(relation, self.catalog, position);
+            let mut row = match (level.visible().find(is_named), level.join_named(alias)) {
+                (Some(relation), _) => level.whole_row(relation, self.catalog, position),
+                (None, Some(join)) if schema.is_none() => level.joined_row(join, position),
+                _ => continue,
+            };
             if distance > 0 {
                 row.expr.push_away(0, distance);
                 row.expr.push_out(distance);

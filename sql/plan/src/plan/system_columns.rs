@@ -79,7 +79,10 @@ impl Binder<'_> {
         let is_candidate = |at: &usize| {
             let relation = &level.relations[*at];
             let is_view = self.catalog.table_by_id(relation.table).is_some_and(|table| !table.has_storage());
-            relation.named.is_some() && !is_view && alias.is_none_or(|alias| relation.alias == *alias)
+            relation.named.is_some()
+                && !is_view
+                && !level.is_behind_alias(*at)
+                && alias.is_none_or(|alias| relation.alias == *alias)
         };
         let relation = match level.visible().filter(is_candidate).collect::<Vec<_>>()[..] {
             [] => return Ok(None),

@@ -7,8 +7,10 @@ use super::names::of_kind;
 use crate::catalog::{Description, Object, Rights, Schema, SchemaName, no_schema, system_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
+use crate::keywords::quote_ident;
 use crate::parse::TableName;
 use crate::parse::ddl::RelationKind;
+use crate::parse::ddl::{Change, SchemaElement, is_temporary_schema};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 
@@ -110,6 +112,7 @@ impl Editor<'_> {
         name: Option<&str>,
         if_not_exists: bool,
         owner: Option<&RoleName>,
+        elements: &[SchemaElement],
     ) -> Result<(), Error> {
         self.require_schema_creation()?;
         let name = name.unwrap_or_else(|| self.rights.name(owner.unwrap_or(&RoleName::Current))).to_owned();
@@ -127,7 +130,26 @@ impl Editor<'_> {
         self.require_descriptors("CREATE SCHEMA")?;
         let id = self.transaction.new_storage_id().await?;
         let schema = Schema { id, name: name.into(), acl, defaults: Vec::new(), comments: Default::default() };
-        self.store(Description::Schema(schema));
+        self.store(Description::Schema(schema.clone()));
+        self.create_elements(&schema, elements).await
+    }
+
+    /// Runs the statements inside CREATE SCHEMA as its owner, with the schema at the front of the search path.
+    async fn create_elements(&mut self, schema: &Schema, elements: &[SchemaElement]) -> Result<(), Error> {
+        if elements.is_empty() {
+            return Ok(());
+        }
+        self.publish().await?;
+        let mut context = self.context.clone();
+        context.settings = context.settings.with_first_schema(&quote_ident(&schema.name))?;
+        for SchemaElement { statement, offset } in elements {
+            let mut statement = statement.clone();
+            place_in_schema(&mut statement.change, &schema.name)?;
+            let done = Box::pin(super::run(&statement, false, &context, self.transaction, self.notices)).await;
+            done.map_err(|error| SchemaElement::locate(*offset, error))?;
+        }
+        self.context.catalog = self.transaction.catalog().await?;
+        self.published = self.context.catalog.stamp();
         Ok(())
     }
 
@@ -197,5 +219,28 @@ impl Editor<'_> {
         before.table_by_id(id).map(|table| self.admit_type_name(&schema, &table.name)).transpose()?;
         moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.place_in(object, &schema))?;
         self.follow_new_names(&before, moved.iter().copied())
+    }
+}
+
+/// Qualifies the name in an element of CREATE SCHEMA. 42P15 if it names another schema.
+fn place_in_schema(change: &mut Change, schema: &str) -> Result<(), Error> {
+    let name = match change {
+        Change::CreateTable(create) => &mut create.name,
+        Change::CreateView(create) => &mut create.name,
+        Change::CreateSequence { name, .. } | Change::CreateIndex { table: name, .. } => name,
+        Change::Trigger { table, .. } => table,
+        _ => return Ok(()),
+    };
+    match name.schema.get_or_insert_with(|| schema.to_owned()).as_str() {
+        written if written == schema => Ok(()),
+        written if is_temporary_schema(written) => {
+            let message = "cannot create temporary relation in non-temporary schema";
+            Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message))
+        }
+        written => {
+            let message =
+                format!("CREATE specifies a schema ({written}) different from the one being created ({schema})");
+            Err(Error::new(SqlState::new("42P15"), message))
+        }
     }
 }

@@ -1,9 +1,40 @@
 //! CREATE, ALTER and DROP SCHEMA.
 
-use super::Change;
-use crate::error::Error;
+use sqlparser::tokenizer::Token;
+
+use super::{Change, Ddl, TriggerAction};
+use crate::error::{Error, SqlState};
 use crate::parse::privileges::Owned;
-use crate::parse::{Reader, Stop};
+use crate::parse::{Reader, Statement, Stop, is_word, parse, unexpected};
+
+/// A statement inside CREATE SCHEMA.
+#[derive(Clone, Debug)]
+pub struct SchemaElement {
+    pub statement: Ddl,
+    /// The number of characters before it. Its own positions count from its first word.
+    pub offset: u32,
+}
+
+impl SchemaElement {
+    /// Makes the position of an element's error one in the whole text.
+    pub fn locate(offset: u32, mut error: Error) -> Error {
+        error.position = error.position.map(|position| position + offset);
+        error
+    }
+}
+
+/// The elements run by kind, so that one can use an object that is written later. `None` for other statements.
+fn rank(change: &Change) -> Option<u8> {
+    Some(match change {
+        Change::CreateSequence { .. } => 0,
+        Change::CreateTable(create) if create.query.is_none() => 1,
+        Change::CreateView(create) if !create.is_materialized => 2,
+        Change::CreateIndex { .. } => 3,
+        Change::Trigger { action: TriggerAction::Create { .. }, .. } => 4,
+        Change::Grant(_) => 5,
+        _ => return None,
+    })
+}
 
 impl Reader<'_> {
     /// The rest of a statement that begins with `first` and SCHEMA, with its command tag.
@@ -22,11 +53,40 @@ impl Reader<'_> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let name = (!self.sees("AUTHORIZATION")).then(|| self.identifier()).transpose()?;
         let owner = self.word("AUTHORIZATION").then(|| self.role_name()).transpose()?;
-        if self.sees("CREATE") || self.sees("GRANT") {
-            let hint = "End CREATE SCHEMA with a semicolon, and create the objects in separate statements.";
-            return Err(Error::unsupported("CREATE SCHEMA with schema elements", hint).into());
+        let elements = self.schema_elements()?;
+        if if_not_exists && !elements.is_empty() {
+            let message = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).into());
         }
-        Ok(Change::CreateSchema { name, if_not_exists, owner })
+        Ok(Change::CreateSchema { name, if_not_exists, owner, elements })
+    }
+
+    /// The statements inside CREATE SCHEMA, in the order in which they run.
+    fn schema_elements(&mut self) -> Result<Vec<SchemaElement>, Stop> {
+        let mut elements = Vec::new();
+        while self.sees("CREATE") || self.sees("GRANT") {
+            let (start, first) = (self.position(), self.parser.next_token());
+            // Both words are reserved. Within an element they only occur in GRANT, or as a label after AS or a period.
+            let mut last = first.clone();
+            while !self.at_end() {
+                let is_inside = matches!(last.token, Token::Comma | Token::Period)
+                    || ["GRANT", "WITH", "AS"].iter().any(|word| is_word(&last, word));
+                if !is_inside && (self.sees("CREATE") || self.sees("GRANT")) {
+                    break;
+                }
+                last = self.parser.next_token();
+            }
+            let offset = start.map_or(0, |start| start - 1);
+            let parsed = parse(&self.written_since(start)).map_err(|error| SchemaElement::locate(offset, error))?;
+            let ranked = match parsed.first().map(|it| &*it.statement) {
+                Some(Statement::Ddl(ddl)) => rank(&ddl.change).map(|rank| (rank, Ddl::clone(ddl))),
+                _ => None,
+            };
+            let (rank, statement) = ranked.ok_or_else(|| unexpected(&first, self.positions))?;
+            elements.push((rank, SchemaElement { statement, offset }));
+        }
+        elements.sort_by_key(|(rank, _)| *rank);
+        Ok(elements.into_iter().map(|(_, element)| element).collect())
     }
 
     fn alter_schema(&mut self) -> Result<Change, Stop> {

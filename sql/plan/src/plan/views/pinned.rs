@@ -125,7 +125,7 @@ impl<'a> Binder<'a> {
         Ok(pins)
     }
 
-    /// Binds stored text with its names, and with the privileges of `role`. It sees no CTE of the statement.
+    /// Binds stored text with its names, and with the privileges of `role`. It sees no CTE or variable of the statement.
     pub(in crate::plan) fn with_pinned<T>(
         &mut self,
         names: &Arc<PinnedNames>,
@@ -139,10 +139,10 @@ impl<'a> Binder<'a> {
             std::mem::replace(&mut self.positions, Positions::NONE),
             std::mem::take(&mut self.with),
         );
-        let flags = (self.readings.take(), std::mem::take(&mut self.is_top_level));
+        let flags = (self.readings.take(), std::mem::take(&mut self.is_top_level), self.variables.take());
         let bound = bind(self);
         (self.views.pinned, self.views.recorded, self.views.checked_as, self.positions, self.with) = around;
-        (self.readings, self.is_top_level) = flags;
+        (self.readings, self.is_top_level, self.variables) = flags;
         bound
     }
 

@@ -227,6 +227,11 @@ impl Binder<'_> {
             let position = |id: &Option<usize>| written.layers[0].positions[below.position((*id)?)];
             let positions = columns.iter().map(position).collect();
             written.layers.insert(0, layer(positions, conditions));
+            // The default of a view's column counts as an assignment to it.
+            for column in table.columns.iter().filter(|it| event == Some(TriggerEvent::Insert) && it.default.is_some())
+            {
+                written.assigned_column(&column.name, false)?;
+            }
             Ok(WrittenView { values, ..written })
         })
     }

@@ -14,10 +14,8 @@ use crate::parse::{ALL_FIELDS, FrameExclusion, fold, is_variadic_marker, long_li
 use crate::plan::binder::Typed;
 use crate::plan::deparse::{Piece, Printer, Rank};
 use crate::plan::expression::Expr;
-use crate::plan::level::Star;
 use crate::plan::operators::unnested;
 use crate::plan::records::{is_all_fields, row_items};
-use crate::plan::select::same;
 use crate::types::Type;
 
 fn raw(text: String) -> ast::Expr {
@@ -26,6 +24,12 @@ fn raw(text: String) -> ast::Expr {
 
 fn parts_of(name: &ast::ObjectName) -> Vec<ast::Ident> {
     name.0.iter().filter_map(|part| part.as_ident().cloned()).collect()
+}
+
+/// The query of `(SELECT …)::type`.
+fn cast_subquery(expr: &ast::Expr) -> Option<&ast::Query> {
+    let ast::Expr::Cast { expr, .. } = unnested(expr) else { return None };
+    if let ast::Expr::Subquery(query) = unnested(expr) { Some(query) } else { None }
 }
 
 /// Replaces the direct operands of an expression by their printed text.
@@ -85,6 +89,15 @@ impl Printer<'_> {
                     ));
                 }
                 let (left, right) = match self.bind(expr)?.expr {
+                    // Without the cast, it would be read as a comparison with each row of the subquery.
+                    Expr::Quantified(any) if cast_subquery(right).is_some() => {
+                        let query = cast_subquery(right)?;
+                        let ty = self.binder.visible_type_name(&any.op.right.clone().array());
+                        (
+                            self.converted(left, &any.op.left).map(|it| self.within(it, Rank::Atom))?,
+                            format!("({})::{ty}", self.subquery(query, false)?),
+                        )
+                    }
                     Expr::Quantified(any) => (
                         self.converted(left, &any.op.left).map(|piece| self.within(piece, Rank::Atom))?,
                         self.literal_as(right, &any.op.right.clone().array())?,
@@ -113,6 +126,9 @@ impl Printer<'_> {
                 let operands = operands.map(|operand| self.condition(operand, rank)).collect::<Option<Vec<_>>>()?;
                 (operands.join(&format!(" {op} ")), rank)
             }
+            E::BinaryOp { left, op: BinaryOperator::Overlaps, right } => {
+                (format!("({} OVERLAPS {})", self.compared(left)?, self.compared(right)?), Rank::Atom)
+            }
             E::BinaryOp { left, op, right } if row_items(left).is_some() && row_items(right).is_some() => {
                 (format!("{} {op} {}", self.compared(left)?, self.compared(right)?), Rank::Loose)
             }
@@ -130,7 +146,9 @@ impl Printer<'_> {
                 let field = field.to_string().to_lowercase();
                 (format!("EXTRACT({field} FROM {})", self.untyped(expr, Rank::Loose)?), Rank::Atom)
             }
-            _ => return self.form(expr).or_else(|| self.with_printed_operands(expr)),
+            _ => {
+                return self.keyword_call(expr).or_else(|| self.form(expr)).or_else(|| self.with_printed_operands(expr));
+            }
         })
     }
 
@@ -142,15 +160,7 @@ impl Printer<'_> {
         if copy.visit(&mut Operands { printer: self, is_inside: false }).is_break() {
             return None;
         }
-        let is_call = matches!(
-            expr,
-            E::Substring { .. }
-                | E::Trim { .. }
-                | E::Overlay { .. }
-                | E::Position { .. }
-                | E::Ceil { .. }
-                | E::Floor { .. }
-        );
+        let is_call = matches!(expr, E::Substring { .. } | E::Trim { .. } | E::Ceil { .. } | E::Floor { .. });
         Some((copy.to_string(), if is_call { Rank::Atom } else { Rank::Loose }))
     }
 
@@ -196,7 +206,8 @@ impl Printer<'_> {
             if is_record || is_all_fields(item) {
                 texts.extend(self.fields(item)?.into_iter().map(|(_, text)| text));
             } else {
-                texts.push(self.untyped(item, Rank::Loose)?);
+                let text = self.untyped(item, Rank::Loose)?;
+                texts.push(self.unexpanded(item, text)?);
             }
         }
         Some(texts.join(", "))
@@ -220,17 +231,10 @@ impl Printer<'_> {
         let (name, qualifiers) = names.split_last()?;
         let qualifier = qualifiers.split_last().map(|(table, rest)| (rest.last(), table));
         for depth in (0..=self.binder.outer.len()).rev() {
-            let level = self.binder.outer.get_mut(depth).unwrap_or(&mut self.binder.level);
-            let Some(found) = level.find(qualifier, name, None).ok()? else { continue };
-            let merged = level.merged.iter().rposition(|it| it.name == *name && same(&it.expr, &found.expr));
-            let column = match (merged.filter(|_| qualifier.is_none()), found.expr) {
-                (Some(merged), _) => Star::Merged(merged),
-                (None, Expr::Column(place)) => {
-                    Star::Column { relation: level.used[place].relation, column: level.used[place].column }
-                }
-                _ => return None,
-            };
-            return Some(self.layout().levels.get(depth)?.reference(column));
+            let level = self.binder.outer.get(depth).unwrap_or(&self.binder.level);
+            if let Some(column) = level.find_star(qualifier, name).ok()? {
+                return self.layout().levels.get(depth)?.reference(column);
+            }
         }
         None
     }
@@ -243,15 +247,28 @@ impl Printer<'_> {
         let (last, qualifier) = parts.split_last()?;
         match fold(last) {
             name if name == "ctid" || name == "tableoid" => {
-                Some(if qualifier.is_empty() { name } else { format!("{}.{name}", self.whole_row(qualifier)?) })
+                Some(if qualifier.is_empty() { name } else { format!("{}.{name}", self.item_name(qualifier)?) })
             }
             name => Some(self.whole_row(parts).unwrap_or_else(|| name.to_uppercase())),
         }
     }
 
-    fn whole_row(&mut self, name: &[ast::Ident]) -> Option<String> {
-        let (depth, relation) = self.find_relation(name)?;
-        Some(self.layout().levels.get(depth)?.alias(relation))
+    fn whole_row(&self, name: &[ast::Ident]) -> Option<String> {
+        Some(self.item_name(name)? + ".*")
+    }
+
+    /// An item of a select list, of VALUES or of ROW. A cast keeps a whole row from being expanded there.
+    pub(super) fn list_item(&mut self, expr: &ast::Expr, ty: &Type) -> Option<String> {
+        let text = self.literal_as(expr, ty)?;
+        self.unexpanded(expr, text)
+    }
+
+    fn unexpanded(&mut self, expr: &ast::Expr, text: String) -> Option<String> {
+        if !text.ends_with(".*") || self.piece(expr)?.1 != Rank::Atom {
+            return Some(text);
+        }
+        let ty = self.bind(expr)?.ty;
+        Some(format!("{text}::{}", self.binder.visible_type_name(&ty)))
     }
 
     fn access_chain(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Option<String> {
@@ -353,7 +370,7 @@ impl Printer<'_> {
                     self.converted(value, ty).map(|it| self.within(it, Rank::Loose))?
                 }
                 (FunctionArgExpr::Expr(value), None) => self.untyped(value, Rank::Loose)?,
-                (FunctionArgExpr::QualifiedWildcard(name), _) => format!("{}.*", self.whole_row(&parts_of(name))?),
+                (FunctionArgExpr::QualifiedWildcard(name), _) => self.whole_row(&parts_of(name))?,
                 _ => "*".to_owned(),
             };
             texts.push(prefix + &text);
@@ -375,6 +392,9 @@ impl Printer<'_> {
             FunctionArguments::Subquery(query) => return Some(name.to_uppercase() + &self.subquery(query, false)?),
             FunctionArguments::List(list) => list,
         };
+        if name == "normalize" && call.name.0.len() == 1 {
+            return self.normalize(&list.args);
+        }
         // `LIKE ALL (…)` is parsed as a call, and cannot be bound alone.
         let Some(Typed { expr: bound, ty, .. }) = self.bind(expr) else {
             return Some(format!("{}({})", name.to_uppercase(), self.arguments(&list.args, &[])?));
@@ -385,7 +405,7 @@ impl Printer<'_> {
             ("nullif", Expr::NullIf(both)) => {
                 (name.to_uppercase(), vec![both.1.op.left.clone(), both.1.op.right.clone()])
             }
-            ("grouping" | "normalize" | "current_time" | "current_timestamp" | "localtime" | "localtimestamp", _) => {
+            ("grouping" | "current_time" | "current_timestamp" | "localtime" | "localtimestamp", _) => {
                 (name.to_uppercase(), Vec::new())
             }
             (_, Expr::Function(function, _)) if function.name == name => {
