@@ -6,6 +6,7 @@
 use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
 
 use super::binder::{Binder, Typed};
+use super::domains::Declaration;
 use super::expression::Expr;
 use super::name_scope::Clause;
 use super::operators::{binary_operator, like_operator, unnested};
@@ -90,7 +91,7 @@ fn type_name(binder: &Binder<'_>, ty: &Type) -> String {
 }
 
 /// The type that PostgreSQL's operators take for values of this one.
-fn operand_type(ty: &Type) -> Type {
+pub(super) fn operand_type(ty: &Type) -> Type {
     if let Type::Varchar(_) = ty { Type::Text } else { ty.base() }
 }
 
@@ -119,6 +120,10 @@ impl Printer<'_> {
             Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => {
                 Some(constant(&self.binder, &value, &ty.base()))
             }
+            // Operators and functions take the base type of a domain.
+            Typed { declaration: Declaration::Domain(_), .. } if self.layout.is_some() && *ty != Type::Unknown => {
+                self.piece(expr).map(|piece| self.cast(piece, &ty.base()))
+            }
             Typed { ty: own, .. }
                 if own.same_base(ty) || (own.is_integer() && ty.is_integer()) || *ty == Type::Unknown =>
             {
@@ -126,6 +131,21 @@ impl Printer<'_> {
             }
             _ => self.piece(expr).map(|piece| self.cast(piece, &ty.base())),
         }
+    }
+
+    /// One of several expressions that get a common type. Unlike operators, these also convert between integers.
+    pub(super) fn unified(&mut self, expr: &ast::Expr, ty: &Type) -> Option<String> {
+        let own = self.bind(expr)?.ty;
+        let piece = match own.is_integer() && !own.same_base(ty) && self.layout.is_some() {
+            true => self.piece(expr).map(|piece| self.cast(piece, &ty.base()))?,
+            false => self.converted(expr, ty)?,
+        };
+        Some(self.within(piece, Rank::Loose))
+    }
+
+    fn array(&mut self, items: &[ast::Expr], ty: &Type) -> Option<Piece> {
+        let items = items.iter().map(|item| self.unified(item, ty)).collect::<Option<Vec<_>>>()?;
+        Some((format!("ARRAY[{}]", items.join(", ")), Rank::Atom))
     }
 
     pub(super) fn list<'e>(&mut self, items: impl Iterator<Item = (&'e ast::Expr, &'e Type)>) -> Option<String> {
@@ -204,9 +224,7 @@ impl Printer<'_> {
                 let (left, right) = (self.operand(left, Rank::Atom)?, self.operand(right, Rank::Loose)?);
                 (format!("{left} {compare_op} {} ({right})", if any.all { "ALL" } else { "ANY" }), Rank::Loose)
             }
-            (E::Array(array), _) => {
-                (format!("ARRAY[{}]", self.list(array.elem.iter().zip(std::iter::repeat(ty.element()?)))?), Rank::Atom)
-            }
+            (E::Array(array), _) => self.array(&array.elem, ty.element()?)?,
             (E::UnaryOp { op: UnaryOperator::Not, expr }, _) => {
                 (format!("NOT {}", self.operand(expr, Rank::Operator)?), Rank::And)
             }
@@ -223,10 +241,20 @@ impl Printer<'_> {
 
     pub(super) fn binary(&mut self, left: &ast::Expr, op: BinaryOp, right: &ast::Expr) -> Option<Piece> {
         let function = resolve_binary(op, &self.bind(left)?.ty, &self.bind(right)?.ty).ok()?;
-        let (left, right) = (
-            self.converted(left, &operand_type(&function.left))?,
-            self.converted(right, &operand_type(&function.right))?,
-        );
+        let mut side = |side: &ast::Expr, ty: &Type| {
+            let own = self.bind(side)?.ty;
+            // PostgreSQL concatenates text with any other type, without a cast.
+            let is_as_written = op == BinaryOp::Concat
+                && *ty == Type::Text
+                && own != Type::Unknown
+                && own.category() != Category::String;
+            if is_as_written && self.layout.is_some() {
+                self.piece(side)
+            } else {
+                self.converted(side, &operand_type(ty))
+            }
+        };
+        let (left, right) = (side(left, &function.left)?, side(right, &function.right)?);
         let (rank, on_left, on_right) = match op {
             BinaryOp::Add | BinaryOp::Subtract => (Rank::Sum, Rank::Sum, Rank::Product),
             BinaryOp::Multiply | BinaryOp::Divide | BinaryOp::Modulo => (Rank::Product, Rank::Product, Rank::Atom),
@@ -243,7 +271,7 @@ impl Printer<'_> {
             std::iter::once(operand).chain(list).map(|item| Some(self.bind(item)?.ty)).collect::<Option<Vec<_>>>()?;
         let common = crate::cast::common_type("IN", &types).ok()?.base();
         let compared = operand_type(&common);
-        let mut array = (format!("ARRAY[{}]", self.list(list.iter().zip(std::iter::repeat(&common)))?), Rank::Atom);
+        let mut array = self.array(list, &common)?;
         if compared != common {
             array = self.cast(array, &Type::Array(Box::new(compared.clone())));
         }

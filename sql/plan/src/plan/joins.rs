@@ -210,6 +210,11 @@ impl Binder<'_> {
             let first = self.level.relations.len();
             let (tree, star) = self.table_with_joins(table_with_joins, sources)?;
             let Some(alias) = alias else { return Ok((tree, star)) };
+            if table_with_joins.joins.is_empty()
+                && matches!(table_with_joins.relation, TableFactor::NestedJoin { alias: Some(_), .. })
+            {
+                return Err(Error::syntax("syntax error at or near \")\""));
+            }
             self.level.require_unique_names(first)?;
             return Ok((tree, self.level.name_join(alias, first..self.level.relations.len(), &star)?));
         }

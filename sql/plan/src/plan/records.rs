@@ -101,7 +101,7 @@ impl Level {
         Typed { expr: Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, ..row }
     }
 
-    /// The same for the columns of a join with an alias.
+    /// The columns of a join with an alias as one value. As in PostgreSQL 15, an outer join leaves its fields NULL.
     fn joined_row(&mut self, join: usize, position: Option<u32>) -> Typed {
         let (mut fields, mut items) = (Vec::new(), Vec::new());
         for star in self.joined_columns(join) {
@@ -109,14 +109,7 @@ impl Level {
             fields.push(Field::new(self.star_name(star).to_owned(), ty));
             items.push(expr);
         }
-        let (row, relations) = (construct(Type::record(fields), items), self.join_aliases[join].relations.clone());
-        if !relations.clone().all(|relation| self.nullable.contains(&relation)) {
-            return row;
-        }
-        let is_present =
-            |relation| Expr::IsNull { operand: Box::new(Expr::Column(self.presence_place(relation))), negated: true };
-        let branches = vec![(Expr::Or(relations.map(is_present).collect()), row.expr)];
-        Typed { expr: Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) }, ..row }
+        construct(Type::record(fields), items)
     }
 }
 

@@ -147,21 +147,21 @@ impl Printer<'_> {
                 (format!("EXTRACT({field} FROM {})", self.untyped(expr, Rank::Loose)?), Rank::Atom)
             }
             _ => {
-                return self.keyword_call(expr).or_else(|| self.form(expr)).or_else(|| self.with_printed_operands(expr));
+                return self
+                    .keyword_call(expr)
+                    .or_else(|| self.form(expr))
+                    .or_else(|| self.with_printed_operands(expr));
             }
         })
     }
 
     /// Prints a form in the parser's spelling.
     fn with_printed_operands(&mut self, expr: &ast::Expr) -> Option<Piece> {
-        use ast::Expr as E;
-
         let mut copy = expr.clone();
         if copy.visit(&mut Operands { printer: self, is_inside: false }).is_break() {
             return None;
         }
-        let is_call = matches!(expr, E::Substring { .. } | E::Trim { .. } | E::Ceil { .. } | E::Floor { .. });
-        Some((copy.to_string(), if is_call { Rank::Atom } else { Rank::Loose }))
+        Some((copy.to_string(), Rank::Loose))
     }
 
     /// An operand whose type the context decides, so that a literal must stay without one.
@@ -328,7 +328,7 @@ impl Printer<'_> {
                 compared = Type::Text;
             }
         }
-        let result = |printer: &mut Self, it| printer.converted(it, ty).map(|it| printer.within(it, Rank::Loose));
+        let result = |printer: &mut Self, it| printer.unified(it, ty);
         for ast::CaseWhen { condition, result: value } in branches {
             text += &self.line("WHEN ", 0, 0, 0);
             text += &format!("{} THEN {}", self.literal_as(condition, &compared)?, result(self, value)?);
@@ -401,7 +401,22 @@ impl Printer<'_> {
         };
         let level = &self.binder.level;
         let (callee, types) = match (&name[..], &bound) {
-            ("coalesce" | "greatest" | "least", _) => (name.to_uppercase(), vec![ty; list.args.len()]),
+            ("coalesce" | "greatest" | "least", _) => {
+                let texts = list.args.iter().map(|argument| match argument {
+                    FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => self.unified(value, &ty),
+                    _ => None,
+                });
+                return Some(format!("{}({})", name.to_uppercase(), texts.collect::<Option<Vec<_>>>()?.join(", ")));
+            }
+            // They take arguments of any type, so literals get none.
+            ("concat" | "json_build_object" | "jsonb_build_object" | "json_build_array" | "jsonb_build_array", _) => {
+                (self.callee(&call.name)?, Vec::new())
+            }
+            ("concat_ws" | "format", _) if !list.args.is_empty() => {
+                let rest = std::iter::repeat_n(Type::Unknown, list.args.len() - 1);
+                (self.callee(&call.name)?, std::iter::once(Type::Text).chain(rest).collect())
+            }
+            ("percentile_cont" | "percentile_disc", _) if ty.element().is_none() => (name, vec![Type::Float64]),
             ("nullif", Expr::NullIf(both)) => {
                 (name.to_uppercase(), vec![both.1.op.left.clone(), both.1.op.right.clone()])
             }
@@ -410,6 +425,9 @@ impl Printer<'_> {
             }
             (_, Expr::Function(function, _)) if function.name == name => {
                 (self.callee(&call.name)?, function.arguments.clone())
+            }
+            (_, Expr::Call(..)) => {
+                (self.callee(&call.name)?, self.binder.called_routine(call, &bound).unwrap_or_default().1)
             }
             (_, Expr::Aggregate(at)) if call.within_group.is_empty() => {
                 (self.callee(&call.name)?, level.aggregates[*at].function.arguments.clone())

@@ -1,8 +1,11 @@
-//! Prints the functions that the SQL standard writes with keywords, such as `TRIM(BOTH … FROM …)`.
+//! Prints the functions and tests that the SQL standard writes with keywords, such as `TRIM(BOTH … FROM …)`.
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
-use crate::plan::deparse::{Piece, Printer, Rank};
+use crate::functions::{BinaryOp, resolve_binary};
+use crate::plan::deparse::{Piece, Printer, Rank, operand_type};
+use crate::plan::operators::like_operator;
+use crate::plan::records::row_items;
 use crate::types::{Category, Type};
 
 impl Printer<'_> {
@@ -56,9 +59,50 @@ impl Printer<'_> {
                 };
                 format!("TRIM({side} {removed}FROM {})", self.literal_as(text, &ty)?)
             }
+            E::Ceil { expr: number, .. } | E::Floor { expr: number, .. } => {
+                let (name, ty) = (if matches!(expr, E::Ceil { .. }) { "ceil" } else { "floor" }, self.bind(expr)?.ty);
+                format!("{name}({})", self.unified(number, &ty)?)
+            }
+            E::SimilarTo { negated, expr, pattern, escape_char } => {
+                let op = if *negated { "!~" } else { "~" };
+                return self.escaped(expr, op, "similar_to_escape", pattern, escape_char.as_deref());
+            }
+            E::Like { negated, expr: text, pattern, escape_char: Some(escape), .. }
+            | E::ILike { negated, expr: text, pattern, escape_char: Some(escape), .. } => {
+                let op = like_operator(matches!(expr, E::ILike { .. }), *negated).to_string();
+                return self.escaped(text, &op, "like_escape", pattern, Some(escape));
+            }
+            E::IsDistinctFrom(left, right) | E::IsNotDistinctFrom(left, right) if row_items(left).is_none() => {
+                let equal = resolve_binary(BinaryOp::Equal, &self.bind(left)?.ty, &self.bind(right)?.ty).ok()?;
+                let (left, right) = (self.operand_as(left, &equal.left)?, self.operand_as(right, &equal.right)?);
+                let piece = (format!("{left} IS DISTINCT FROM {right}"), Rank::Operator);
+                return Some(match expr {
+                    E::IsDistinctFrom(..) => piece,
+                    _ => (format!("NOT {}", self.within(piece, Rank::Operator)), Rank::And),
+                });
+            }
             _ => return None,
         };
         Some((text, Rank::Atom))
+    }
+
+    /// A match with a pattern that `function` translates first.
+    fn escaped(
+        &mut self,
+        text: &ast::Expr,
+        op: &str,
+        function: &str,
+        pattern: &ast::Expr,
+        escape: Option<&ast::Expr>,
+    ) -> Option<Piece> {
+        let ty = if self.bind(text)?.ty == Type::Bytea { Type::Bytea } else { Type::Text };
+        let arguments = self.list(std::iter::once(pattern).chain(escape).map(|it| (it, &ty)))?;
+        Some((format!("{} {op} {function}({arguments})", self.operand_as(text, &ty)?), Rank::Operator))
+    }
+
+    fn operand_as(&mut self, expr: &ast::Expr, ty: &Type) -> Option<String> {
+        let piece = if ty.is_record() { self.piece(expr)? } else { self.converted(expr, &operand_type(ty))? };
+        Some(self.within(piece, Rank::Atom))
     }
 
     /// The parser has turned the keyword of the form into a literal.
