@@ -4,7 +4,8 @@ mod materialized;
 
 use std::sync::Arc;
 
-pub(super) use materialized::fill_view;
+pub(crate) use materialized::Restricted;
+pub(super) use materialized::{become_view_owner, fill_view};
 
 use super::{Run, StatementContext, ddl, insert};
 use crate::answer::{CommandTag, Notice};

@@ -86,6 +86,7 @@ async fn require_temporary_privilege(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
+    context.refuse_if_restricted("create temporary table")?;
     let rights = context.rights()?;
     if rights.is_superuser {
         return Ok(());

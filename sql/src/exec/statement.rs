@@ -179,6 +179,9 @@ pub(crate) async fn perform(
     transaction: &mut dyn Transaction,
     notices: &mut Vec<Notice>,
 ) -> Result<Outcome, Error> {
+    if run.plan.table_query.is_some() {
+        super::create_as::become_view_owner(run)?;
+    }
     if run.plan.effects.calls_routines {
         run.ensure_read_point(transaction);
     }

@@ -443,7 +443,7 @@ pub(super) async fn plan(
         let context = surroundings.context(&catalog, open.began);
         let (mut planned, rights) = (compiled.plan(&catalog, &context, &pasts), context.rights()?);
         if let Ok(plan) = &planned
-            && !rights.is_superuser
+            && (!rights.is_superuser || plan.uses_views())
             && let reads_past = (surroundings.in_past || !pasts.is_empty())
             && let Err(refusal) = Box::pin(authorize(plan, &rights, reads_past, &context)).await
         {

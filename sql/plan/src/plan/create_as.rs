@@ -2,6 +2,7 @@
 
 use super::Body;
 use super::binder::Binder;
+use super::needs::CheckedAs;
 use super::select::SelectPlan;
 use crate::error::Error;
 use crate::parse::Statement;
@@ -26,6 +27,7 @@ pub(super) fn bind(binder: &mut Binder<'_>, statement: &Statement) -> Result<Opt
             let table = binder.table(name)?;
             let Some(view) = table.view.as_ref().filter(|view| view.is_materialized) else { return Ok(None) };
             binder.context.rights()?.require_owner(&table.acl, table.kind().word(), &table.name)?;
+            binder.views.invoker = Some(CheckedAs::Owner(table.acl.owner.clone()));
             Some(binder.view_rows(&table, view)?)
         }
         _ => query_of(statement).map(|source| binder.utility_query(&source.query)).transpose()?,

@@ -317,6 +317,12 @@ impl Level {
         }
     }
 
+    /// Whether `*` leaves it out.
+    pub(super) fn is_unexpanded(&self, star: Star) -> bool {
+        matches!(star, Star::Column { relation, column }
+            if self.relations[relation].shown_columns()[column].number == super::search_cycle::UNEXPANDED)
+    }
+
     /// The value and type of a column.
     pub(super) fn typed(&mut self, star: Star, position: Option<u32>) -> Typed {
         match star {

@@ -7,7 +7,7 @@ use sqlparser::ast::{self, SelectItem};
 use super::binder::{Binder, Typed};
 use super::collation::Collation;
 use super::expression::Expr;
-use super::level::{Merged, Star};
+use super::level::{Level, Star};
 use super::name_scope::Clause;
 use super::records::is_all_fields;
 use super::select::{SortKey, same};
@@ -82,45 +82,27 @@ impl Binder<'_> {
                     return Err(Error::syntax("SELECT * with no tables specified is not valid"));
                 }
                 for star in self.level.star.clone() {
-                    match star {
-                        Star::Column { relation, column } => self.whole_column(relation, column, output),
-                        Star::Merged(n) => {
-                            let Merged { name, expr, ty, collation, .. } = self.level.merged[n].clone();
-                            output.push(
-                                expr,
-                                ty.clone(),
-                                Column { collation: collation.for_column(), ..Column::plain(name, ty) },
-                            );
-                        }
-                    }
+                    output_star(&mut self.level, star, output);
                 }
                 Ok(())
             }
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                 refuse_wildcard_options(options)?;
+                if let Some(columns) = self.level.columns_of_join(name) {
+                    columns.into_iter().for_each(|star| output_star(&mut self.level, star, output));
+                    return Ok(());
+                }
                 if let Some(fields) = self.variable_fields(name)? {
                     return fields.iter().try_for_each(|field| self.output_column(field, None, output));
                 }
                 let relation = self.relation_of_wildcard(name)?;
                 for column in self.level.relations[relation].visible_columns() {
-                    self.whole_column(relation, column, output);
+                    output_star(&mut self.level, Star::Column { relation, column }, output);
                 }
                 Ok(())
             }
             other => Err(Error::unsupported(format_args!("the output {other}"), "")),
         }
-    }
-
-    fn whole_column(&mut self, relation: usize, column: usize, output: &mut Output) {
-        if self.level.relations[relation].shown_columns()[column].number == super::search_cycle::UNEXPANDED {
-            return;
-        }
-        let value = self.level.value(relation, column, None);
-        let relation = &self.level.relations[relation];
-        let origin = &relation.shown_columns()[column];
-        let table_oid = if origin.number > 0 { relation.table } else { 0 };
-        let column = Column { table_oid, column_no: origin.number, ..origin.as_result() };
-        output.push(value, origin.ty.clone(), column);
     }
 
     fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
@@ -266,4 +248,23 @@ fn refuse_wildcard_options(options: &ast::WildcardAdditionalOptions) -> Result<(
     } else {
         Ok(())
     }
+}
+
+/// Adds a column of `*` to the select list.
+fn output_star(level: &mut Level, mut star: Star, output: &mut Output) {
+    if level.is_unexpanded(star) {
+        return;
+    }
+    let (name, Typed { expr, ty, collation, .. }) = (level.star_name(star).to_owned(), level.typed(star, None));
+    let mut result = Column { collation: collation.for_column(), ..Column::plain(name, ty.clone()) };
+    while let Star::Joined { join, column } = star {
+        star = level.join_aliases[join].columns[column].1;
+    }
+    if let Star::Column { relation, column } = star {
+        let relation = &level.relations[relation];
+        let origin = &relation.shown_columns()[column];
+        (result.table_oid, result.column_no) = (if origin.number > 0 { relation.table } else { 0 }, origin.number);
+        result.collation.clone_from(&origin.collation);
+    }
+    output.push(expr, ty, result);
 }

@@ -155,13 +155,18 @@ impl Binder<'_> {
             let collation = collations.next().unwrap_or_default().passed_to(&set.element);
             let row = Typed { collation, ..Typed::new(Expr::Column(place), set.element.clone()) };
             match set.element.fields() {
-                Some(fields) => columns
-                    .extend(fields.iter().enumerate().map(|(n, own)| (own.name.clone(), self.collated_field(&row, n)))),
+                Some(_) => {
+                    let fields = self.nameable_fields(&set.element).into_iter();
+                    columns.extend(fields.map(|(name, n)| (name, self.collated_field(&row, n))));
+                }
                 None => columns.push((name, row)),
             }
         }
         let mut relation = Relation::of_columns(alias_name.unwrap_or_else(|| name.to_owned()), &columns);
         rename(&mut relation, alias)?;
+        if let Some(set) = sets.first() {
+            relation.named = self.record_row_type(&set.element, !definitions.is_empty())?;
+        }
         let source = match sets.pop() {
             Some(Set { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {
                 Source::Series(series)

@@ -41,6 +41,8 @@ pub(super) struct ViewState {
     pub(super) checked_as: CheckedAs,
     /// The snapshot of the view that is being expanded under AS OF SYSTEM TIME.
     pub(super) past: Option<Arc<dyn Past>>,
+    /// Takes the place of the current user in `security_invoker` views: the owner, for REFRESH.
+    pub(super) invoker: Option<CheckedAs>,
     /// The plan will not run, so views are taken as tables.
     pub(super) only_describes: bool,
     /// The views that the statement writes or locks through.
@@ -73,7 +75,7 @@ impl Binder<'_> {
         }
         let query = pinned::stored_query(&view.query, &view.names)?;
         let role = match view.security_invoker {
-            Some(true) => CheckedAs::Invoker,
+            Some(true) => self.views.invoker.clone().unwrap_or(CheckedAs::Invoker),
             _ => CheckedAs::Owner(table.acl.owner.clone()),
         };
         let level = std::mem::replace(&mut self.level, Level::new(None, Clause::From));
@@ -96,5 +98,12 @@ impl Binder<'_> {
                 .with_hint("An object that it uses has changed. Drop the view, and create it again."));
         }
         Ok(if view.security_barrier == Some(true) { plan.behind_barrier() } else { plan })
+    }
+}
+
+impl super::Plan {
+    /// Whether it needs the privileges of the owners of views, which a superuser cannot replace.
+    pub fn uses_views(&self) -> bool {
+        self.tables.iter().any(|table| table.view.is_some())
     }
 }

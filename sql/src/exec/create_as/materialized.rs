@@ -4,27 +4,70 @@
 //! alone and writes only the differences, so readers neither wait nor retry. The DDL lock on the view orders refreshes.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{insert_all, new_table, require_same_tables};
 use crate::answer::{CommandTag, Notice};
 use crate::cancel::{check_interrupt, yield_now};
+use crate::catalog::{Rights, denied};
+use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::collected::Collected;
 use crate::exec::source::TableRows;
 use crate::exec::write::Changes;
 use crate::exec::{Run, SelectStream, StatementContext, ddl};
-use crate::parse::Ddl;
 use crate::parse::ddl::Change;
+use crate::parse::{Ddl, Statement};
+use crate::plan::Body;
 use crate::plan::access::Access;
 use crate::plan::names::find_table;
 use crate::plan::select::SelectPlan;
 use crate::plan::target::Target;
+use crate::settings::Mark;
 use crate::storage::Transaction;
 use crate::value::Row;
 
-/// Runs CREATE or REFRESH MATERIALIZED VIEW with data.
+/// The state of the session before a materialized view is filled.
+///
+/// The query is code of the view's owner, which another user may run. So it runs as the owner, and must leave nothing
+/// in the session that could take effect later: no setting, temporary object or deferred trigger.
+pub(crate) struct Restricted {
+    caller: Arc<Rights>,
+    settings: Mark,
+}
+
+impl StatementContext {
+    /// 42501 while a materialized view is filled.
+    pub(in crate::exec) fn refuse_if_restricted(&self, action: &str) -> Result<(), Error> {
+        match self.nesting.restricted {
+            Some(_) => Err(denied(format!("cannot {action} within security-restricted operation"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Makes a statement that fills a materialized view run as its owner. Call it before anything is evaluated.
+pub(in crate::exec) fn become_view_owner(run: &mut Run) -> Result<(), Error> {
+    let Body::Utility(statement) = &run.plan.body else { return Ok(()) };
+    let Statement::Ddl(statement) = &**statement else { return Ok(()) };
+    let (caller, context) = (run.context.rights()?, &mut run.context);
+    let owner = match &statement.change {
+        Change::CreateView(_) => caller.clone(),
+        Change::Refresh { name, .. } => {
+            let table = find_table(&context.catalog, &*context, name)?;
+            caller.require_owner(&table.acl, table.kind().word(), &table.name)?;
+            Arc::new(caller.of(table.acl.owner.as_deref().unwrap_or(caller.first_superuser()))?)
+        }
+        _ => return Ok(()),
+    };
+    context.nesting.definer = Some(owner);
+    context.nesting.restricted = Some(Arc::new(Restricted { caller, settings: context.top_level.settings.mark() }));
+    Ok(())
+}
+
+/// Runs CREATE or REFRESH MATERIALIZED VIEW with data, after [`become_view_owner`].
 pub(in crate::exec) async fn fill_view(
     statement: &Ddl,
     query: &SelectPlan,
@@ -32,13 +75,33 @@ pub(in crate::exec) async fn fill_view(
     transaction: &mut dyn Transaction,
     notices: &mut Vec<Notice>,
 ) -> Result<CommandTag, Error> {
+    let before = run.context.nesting.restricted.as_ref().ok_or_else(|| Error::internal("a view has no owner"))?;
+    // The name in the statement is resolved for the caller.
+    let mut caller = run.context.clone();
+    caller.nesting.definer = Some(before.caller.clone());
+    let filled = fill(statement, query, &caller, run, transaction, notices).await;
+    run.context.top_level.settings.restore(before.settings.clone());
+    filled
+}
+
+async fn fill(
+    statement: &Ddl,
+    query: &SelectPlan,
+    caller: &StatementContext,
+    run: &Run,
+    transaction: &mut dyn Transaction,
+    notices: &mut Vec<Notice>,
+) -> Result<CommandTag, Error> {
     let earlier = notices.len();
-    ddl::run(statement, false, &run.context, transaction, notices).await?;
-    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
+    ddl::run(statement, false, caller, transaction, notices).await?;
+    let context = StatementContext { catalog: transaction.catalog().await?, ..caller.clone() };
     match &statement.change {
         Change::Refresh { name, concurrently, .. } => {
-            let planned = find_table(&run.context.catalog, &run.context, name)?;
+            let planned = find_table(&caller.catalog, caller, name)?;
             let table = find_table(&context.catalog, &context, name)?;
+            if planned.acl.owner != table.acl.owner {
+                return Err(Error::retry("the owner of the materialized view was changed by a concurrent transaction"));
+            }
             // A materialized view cannot be replaced, so the same id means the same query.
             require_same_tables(run, &context, (planned.id == table.id).then_some(table.id))?;
             if *concurrently {
@@ -61,7 +124,7 @@ pub(in crate::exec) async fn fill_view(
 }
 
 async fn write_differences(
-    target: std::sync::Arc<Target>,
+    target: Arc<Target>,
     query: &SelectPlan,
     run: &Run,
     transaction: &mut dyn Transaction,

@@ -141,7 +141,12 @@ impl Editor<'_> {
         }
         self.publish().await?;
         let mut context = self.context.clone();
-        context.settings = context.settings.with_first_schema(&quote_ident(&schema.name))?;
+        let path = format!("{}, {}", quote_ident(&schema.name), context.settings.search_path());
+        let path = ("search_path".to_owned(), path.trim_end_matches(", ").to_owned());
+        context.settings = context.settings.with_clauses(&[path])?;
+        if let Some(owner) = schema.acl.owner.as_deref().filter(|owner| *owner != self.rights.user) {
+            context.nesting.definer = Some(Arc::new(self.rights.of(owner)?));
+        }
         for SchemaElement { statement, offset } in elements {
             let mut statement = statement.clone();
             place_in_schema(&mut statement.change, &schema.name)?;

@@ -128,7 +128,7 @@ impl Invocation<'_> {
             let mut planned = statement.planned(&self.context, scope);
             let (rights, reads_past) = (self.context.rights()?, self.context.nesting.reads_past);
             if let Ok(plan) = &planned
-                && !rights.is_superuser
+                && (!rights.is_superuser || plan.uses_views())
                 && let Err(refusal) = Box::pin(authorize(plan, &rights, reads_past, &self.context)).await
             {
                 planned = Err(refusal);

@@ -30,6 +30,8 @@ pub(crate) struct Nesting {
     pub trigger_depth: u32,
     /// The rights of the innermost SECURITY DEFINER routine.
     pub definer: Option<Arc<Rights>>,
+    /// Set while a materialized view is filled.
+    pub restricted: Option<Arc<crate::exec::create_as::Restricted>>,
     /// Set if routines may write while it reads.
     pub point: Option<Arc<ReadPoint>>,
     /// The rows of its named relations, by slot.

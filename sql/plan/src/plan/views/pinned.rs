@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, VisitMut as _};
 
+use crate::catalog::oids::row_type;
 use crate::catalog::{
     Address, Catalog, CatalogType, PinnedColumn, PinnedLiteral, PinnedName, PinnedNames, Routine, user_type_of,
 };
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
+use crate::parse::privileges::Privileges;
 use crate::parse::{Positions, Statement, TableName, parse_in, stored};
 use crate::plan::binder::Binder;
-use crate::plan::needs::CheckedAs;
+use crate::plan::needs::{CheckedAs, Named, On};
 use crate::types::Type;
 use crate::virtual_tables::{Resolved, relation_name};
 
@@ -170,6 +172,21 @@ impl<'a> Binder<'a> {
         Ok(())
     }
 
+    /// Pins the columns of the table whose rows a function in FROM returns, if the text is to be stored. The text
+    /// depends on those that the result notes, or on all if it names them `by_position`.
+    pub(in crate::plan) fn record_row_type(&mut self, ty: &Type, by_position: bool) -> Result<Option<Named>, Error> {
+        let catalog: &'a Catalog = self.catalog;
+        let table = catalog.table_by_id(ty.oid() & !row_type(0)).filter(|table| row_type(table.id) == ty.oid());
+        let Some(table) = table.filter(|_| self.views.recorded.is_some()) else { return Ok(None) };
+        // No identifier is this long, so the entry hides no name of the text.
+        let name = TableName { schema: None, name: format!("{:064}", table.id), position: None };
+        self.record_relation(&name, Some(Resolved::Stored(table.kind(), table.id)))?;
+        let named = Named::default();
+        named.note((0..table.columns.len()).filter(|_| by_position));
+        self.need(table, Privileges::SELECT, On::Columns(named.clone()));
+        Ok(Some(named))
+    }
+
     /// Finds a type by its name. `rows` gets the catalog rows that decided the search.
     pub(in crate::plan) fn find_type(
         &mut self,
@@ -203,7 +220,7 @@ impl<'a> Binder<'a> {
     pub(in crate::plan) fn nameable_fields(&self, ty: &Type) -> Vec<(String, usize)> {
         let of_table = self.views.pinned.iter().flat_map(|names| &names.relations).find_map(|pinned| {
             let table = self.catalog.table_by_id(pinned.oid)?;
-            (crate::catalog::oids::row_type(table.id) == ty.oid()).then_some((pinned, table))
+            (row_type(table.id) == ty.oid()).then_some((pinned, table))
         });
         let Some((pinned, table)) = of_table else {
             return ty.fields().unwrap_or_default().iter().map(|field| field.name.clone()).zip(0..).collect();

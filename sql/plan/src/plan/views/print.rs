@@ -5,8 +5,10 @@
 
 mod expressions;
 mod from;
+mod keyword_calls;
+mod names;
 
-use from::LevelNames;
+use names::LevelNames;
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
 use super::pinned::stored_query;
@@ -141,7 +143,7 @@ impl Printer<'_> {
     }
 
     fn query_clauses(&mut self, query: &ast::Query, results: Results<'_>) -> Option<String> {
-        let mut text = query.with.as_ref().map_or(Some(String::new()), |with| self.with_clause(with))?;
+        let mut text = query.with.as_ref().map_or(Some(String::new()), |with| self.with_before(with, &query.body))?;
         let items = match without_parentheses(&query.body) {
             // The keys of an outer ORDER BY name result columns, which the select list resolves in the same way.
             SetExpr::Select(select) => Some(self.select(select, results, &mut text)?),
@@ -178,6 +180,28 @@ impl Printer<'_> {
         }
         text += &self.limits(query)?;
         Some(text + &self.locks(query))
+    }
+
+    /// As in PostgreSQL, the relations of the main query have the first choice of names.
+    fn with_before(&mut self, with: &ast::With, body: &SetExpr) -> Option<String> {
+        let around = (self.layout().ctes.len(), self.binder.with.len());
+        *self.layout().levels.last_mut()? = LevelNames::default();
+        if let SetExpr::Select(select) = without_parentheses(body) {
+            self.binder.bind_with(with, Some(&bare_query(SetExpr::Values(no_values())))).ok()?;
+            self.layout().ctes.extend(with.cte_tables.iter().map(|cte| fold(&cte.alias.name)));
+            self.binder.level = Level::new(None, Clause::From);
+            self.binder.bind_from(&select.from).ok()?;
+            self.name_relations(&select.from)?;
+            self.layout().ctes.truncate(around.0);
+            self.binder.with.truncate(around.1);
+        }
+        self.binder.level = Level::new(None, Clause::From);
+        self.binder.outer.push(Level::new(None, Clause::From));
+        self.layout().levels.push(LevelNames::default());
+        let text = self.with_clause(with);
+        self.layout().levels.pop();
+        self.binder.outer.pop();
+        text
     }
 
     fn with_clause(&mut self, with: &ast::With) -> Option<String> {
@@ -257,7 +281,7 @@ impl Printer<'_> {
         let mut rows = Vec::new();
         for row in crate::parse::long_list::rows(values) {
             let row = row.ok()?;
-            let items = row.iter().zip(&columns).map(|(value, column)| self.literal_as(value, &column.ty));
+            let items = row.iter().zip(&columns).map(|(value, column)| self.list_item(value, &column.ty));
             rows.push(format!("({})", items.collect::<Option<Vec<_>>>()?.join(",")));
         }
         let list = format!(" VALUES {}", rows.join(", "));
@@ -336,27 +360,26 @@ impl Printer<'_> {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
                 let alias = if let SelectItem::ExprWithAlias { alias, .. } = item { Some(fold(alias)) } else { None };
                 let name = alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned());
-                let text = self.literal_as(expr, types.get(items.len()).unwrap_or(&Type::Text))?;
+                let text = self.list_item(expr, types.get(items.len()).unwrap_or(&Type::Text))?;
                 let own_name = self.column_reference(expr).map(|(_, name)| name);
                 items.push(Item { key: self.key_text(expr, text.clone()), text, name, own_name });
                 return Some(());
             }
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                let relation = self.binder.relation_of_wildcard(name).ok()?;
-                let columns = self.binder.level.relations[relation].visible_columns();
-                columns.into_iter().map(|column| Star::Column { relation, column }).collect()
+                self.binder.level.columns_of_join(name).or_else(|| {
+                    let relation = self.binder.relation_of_wildcard(name).ok()?;
+                    let columns = self.binder.level.relations[relation].visible_columns();
+                    Some(columns.into_iter().map(|column| Star::Column { relation, column }).collect())
+                })?
             }
             _ => self.binder.level.star.clone(),
         };
         for star in stars {
-            let name = match star {
-                Star::Column { relation, column } => match &self.binder.level.relations[relation].columns[column] {
-                    column if column.number == crate::plan::search_cycle::UNEXPANDED => continue,
-                    column => &column.name,
-                },
-                Star::Merged(merged) => &self.binder.level.merged[merged].name,
-            };
-            let (name, (text, own_name)) = (name.clone(), self.layout.as_ref()?.levels.last()?.reference(star));
+            if self.binder.level.is_unexpanded(star) {
+                continue;
+            }
+            let name = self.binder.level.star_name(star).to_owned();
+            let (text, own_name) = self.layout.as_ref()?.levels.last()?.reference(star)?;
             items.push(Item { key: text.clone(), text, name, own_name: Some(own_name) });
         }
         Some(())
@@ -387,8 +410,7 @@ impl Printer<'_> {
             }
             ast::Expr::Identifier(ident) => {
                 let name = fold(ident);
-                let mut columns = self.binder.level.relations.iter().flat_map(|relation| &relation.columns);
-                let is_input = is_group_key && columns.any(|column| column.name == name);
+                let is_input = is_group_key && !self.binder.level.candidates(None, &name).ok()?.is_empty();
                 items.iter().find(|item| !is_input && item.name == name)
             }
             ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(number, _), .. }) => {

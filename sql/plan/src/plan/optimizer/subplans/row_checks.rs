@@ -14,7 +14,7 @@ impl Optimizer<'_, '_> {
         checks: &mut [RowCheck],
         table: &Table,
     ) -> Result<(), Error> {
-        for check in checks.iter_mut().filter(|check| check.condition.has_subquery()) {
+        for check in checks.iter_mut().filter(|it| it.condition.has_subquery() || it.condition.calls_routine()) {
             let layout: Vec<Id> = table.columns.iter().map(|it| self.new_column(&it.name, &it.ty)).collect();
             let earlier = self.subqueries.len();
             let lowered = self.lower_expression(&check.condition, &layout, &mut Scopes::default())?;

@@ -416,7 +416,7 @@ impl Printer<'_> {
                 let rest = std::iter::repeat_n(Type::Unknown, list.args.len() - 1);
                 (self.callee(&call.name)?, std::iter::once(Type::Text).chain(rest).collect())
             }
-            ("percentile_cont" | "percentile_disc", _) if ty.element().is_none() => (name, vec![Type::Float64]),
+            ("percentile_cont" | "percentile_disc", _) if ty.element().is_none() => (name, vec![Type::Float8]),
             ("nullif", Expr::NullIf(both)) => {
                 (name.to_uppercase(), vec![both.1.op.left.clone(), both.1.op.right.clone()])
             }
