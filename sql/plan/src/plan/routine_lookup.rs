@@ -154,6 +154,9 @@ impl Binder<'_> {
 
     /// The routines that a name may mean. If there are any, the plan relies on them.
     fn routines_named(&mut self, schema: Option<&str>, name: &str) -> Result<Vec<Arc<Routine>>, Error> {
+        if let Some(pinned) = self.pinned_routines(schema, name) {
+            return Ok(pinned.into_iter().cloned().collect());
+        }
         let (catalog, mut rows) = (self.catalog, Vec::new());
         let found: Vec<Arc<Routine>> = match schema {
             Some(schema) if self.has_qualified_names() => {
@@ -308,7 +311,8 @@ impl Binder<'_> {
         let definitions = types.filter_map(|ty| Some(ty.definition(catalog)?.object.id()));
         self.rely_on_rows(definitions.chain([routine.id]));
         self.routines.push(routine.clone());
-        if let (Some(readings), Some(at)) = (&mut self.readings, position) {
+        // Views and policies keep their text, and pin routines by OID.
+        if let (Some(readings), Some(at), None) = (&mut self.readings, position, &self.views.recorded) {
             readings.push((at, Value::text(qualified_name(&routine.schema.name, &routine.name))));
         }
     }

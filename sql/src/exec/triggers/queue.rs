@@ -171,6 +171,7 @@ fn defer(rows: &[Row], sets: &[ChangeSet], is_deferred: &[Vec<bool>], run: &Run)
         let RowEvent { set, rows, triggers } = RowEvent::decode(row, sets)?;
         let ChangeSet { table, event, .. } = &sets[set];
         for at in triggers.into_iter().filter(|at| is_deferred[set][*at]) {
+            run.context.refuse_if_restricted("fire deferred trigger")?;
             run.context.deferred().keep_event(DeferredEvent::new(table, &table.triggers[at], *event, rows))?;
         }
         quorate_budget::check()?;
