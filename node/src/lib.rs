@@ -1,13 +1,13 @@
 //! The server: joins consensus, transactions, SQL and management into instances of a grid.
 //!
 //! - [`cli`]: the command line; [`certificates`]: `quorate cert`
-//! - [`config`]: what an operator configures
-//! - [`instance`]: one instance from its data directory to its doors; the only place that knows every part
+//! - [`config`]: the configuration keys, re-exported from `quorate-config`
+//! - [`instance`]: one instance from its data directory to its listeners; the only place that knows every part
 //! - [`management`]: the member of the management group, and reports to the active one
 //! - [`demo`]: a whole grid on one machine
 //! - [`signals`]: signals that must not end a server
 //! - [`metrics`]: the name and help of every metric
-//! - [`logging`]: the process's log, which nobody waits for; [`log_filter`]: aliases in `QUORATE_LOG`
+//! - [`logging`]: the process's non-blocking log; [`log_filter`]: aliases in `QUORATE_LOG`
 
 pub mod certificates;
 pub mod cli;
