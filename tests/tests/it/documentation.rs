@@ -42,7 +42,8 @@ fn examples(text: &str) -> Vec<Example> {
         let statement = &mut examples.last_mut().unwrap().statement;
         statement.push_str(line);
         statement.push('\n');
-        complete = line.ends_with(';');
+        // A semicolon inside a dollar-quoted body does not end the statement.
+        complete = line.ends_with(';') && statement.matches("$$").count().is_multiple_of(2);
     }
     examples
 }
