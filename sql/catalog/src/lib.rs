@@ -14,11 +14,12 @@ pub mod statistics;
 
 pub mod catalog;
 pub mod row_identifiers;
-pub mod settings;
 
 pub mod table_statistics;
 
 pub mod board;
+
+pub mod settings;
 
 pub mod context;
 pub mod storage;
