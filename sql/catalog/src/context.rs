@@ -160,6 +160,10 @@ pub trait EvalContext: Send + Sync {
     fn view_definition(&self, _view: &Table, _pretty: bool, _width: Option<usize>) -> Option<String> {
         None
     }
+    /// A condition of a policy as `pg_policies` prints it.
+    fn policy_definition(&self, _table: &Table, _condition: &crate::catalog::PolicyCondition) -> Option<String> {
+        None
+    }
     /// As [`EvalContext::deparse`], for WHEN of a trigger.
     fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> String {
         let _ = (table, pretty);

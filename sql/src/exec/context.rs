@@ -341,6 +341,10 @@ impl EvalContext for StatementContext {
         self.binder().print_view(view, pretty, width)
     }
 
+    fn policy_definition(&self, table: &Table, condition: &crate::catalog::PolicyCondition) -> Option<String> {
+        self.binder().print_policy(table, condition)
+    }
+
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         if table.is_temporary() {
             return self.remembered.temporary.statistics(table);
@@ -409,6 +413,15 @@ impl StatementContext {
         &self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
     ) -> Result<View, Error> {
+        let change = |settings: &mut Settings| {
+            let was_deferrable = settings.modes().deferrable;
+            change(settings)?;
+            if settings.modes().deferrable == was_deferrable {
+                return Ok(());
+            }
+            let message = "SET TRANSACTION [NOT] DEFERRABLE must be called before any query";
+            Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+        };
         self.top_level.settings.change(change, |old, new| {
             let name = if new.authorization() != old.authorization() {
                 "session_authorization"
