@@ -36,6 +36,8 @@ use crate::value::Row;
 pub(crate) struct Restricted {
     caller: Arc<Rights>,
     settings: Mark,
+    /// The id of the view that is refreshed. The statement itself replaces its storage.
+    pub(in crate::exec) refreshed: Option<u32>,
 }
 
 impl StatementContext {
@@ -53,17 +55,18 @@ pub(in crate::exec) fn become_view_owner(run: &mut Run) -> Result<(), Error> {
     let Body::Utility(statement) = &run.plan.body else { return Ok(()) };
     let Statement::Ddl(statement) = &**statement else { return Ok(()) };
     let (caller, context) = (run.context.rights()?, &mut run.context);
-    let owner = match &statement.change {
-        Change::CreateView(_) => caller.clone(),
+    let (owner, refreshed) = match &statement.change {
+        Change::CreateView(_) => (caller.clone(), None),
         Change::Refresh { name, .. } => {
             let table = find_table(&context.catalog, &*context, name)?;
             caller.require_owner(&table.acl, table.kind().word(), &table.name)?;
-            Arc::new(caller.of(table.acl.owner.as_deref().unwrap_or(caller.first_superuser()))?)
+            (Arc::new(caller.of(table.acl.owner.as_deref().unwrap_or(caller.first_superuser()))?), Some(table.id))
         }
         _ => return Ok(()),
     };
     context.nesting.definer = Some(owner);
-    context.nesting.restricted = Some(Arc::new(Restricted { caller, settings: context.top_level.settings.mark() }));
+    context.nesting.restricted =
+        Some(Arc::new(Restricted { caller, settings: context.top_level.settings.mark(), refreshed }));
     Ok(())
 }
 

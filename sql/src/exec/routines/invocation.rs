@@ -218,6 +218,10 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
+    fn refreshed_view(&self) -> Option<u32> {
+        self.context.nesting.restricted.as_ref()?.refreshed
+    }
+
     /// Continues with a catalog that other transactions may have changed.
     pub(super) fn adopt_catalog(&mut self, catalog: Arc<Catalog>) -> Result<(), Error> {
         if catalog.stamp() == self.context.catalog.stamp() {
@@ -225,7 +229,8 @@ impl<'a> Invocation<'a> {
         }
         // DDL has its changes checked when it is complete.
         if !self.context.nesting.within_ddl
-            && let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog)
+            && let Some(name) =
+                self.routines().changed_table_in_use(&self.context.catalog, &catalog, self.refreshed_view())
         {
             return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction")));
         }

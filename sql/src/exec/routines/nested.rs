@@ -345,7 +345,7 @@ impl Invocation<'_> {
             // Its own use of a table is no obstacle.
             run.context.nesting.point = None;
             let catalog = self.transaction.catalog().await?;
-            if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog) {
+            if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog, None) {
                 let message =
                     format!("cannot {} \"{name}\" because it is being used by active queries in this session", ddl.tag);
                 return Err(Error::new(SqlState::OBJECT_IN_USE, message));

@@ -162,13 +162,14 @@ impl RoutineState {
     }
 
     /// The name of a table that a statement in progress uses, and that differs between two catalogs.
-    pub(super) fn changed_table_in_use(&self, old: &Catalog, new: &Catalog) -> Option<String> {
+    pub(super) fn changed_table_in_use(&self, old: &Catalog, new: &Catalog, except: Option<u32>) -> Option<String> {
         let state = self.state();
         let live = state.points.0.iter().filter(|point| Arc::strong_count(point) > 1);
         let used = |plan: &Plan| {
             written_tables(plan, old).into_iter().chain(Vec::from_iter(plan.tables.iter().map(|it| it.id)))
         };
-        let mut tables = live.flat_map(|point| used(&point.plan)).filter_map(|id| old.table_by_id(id));
+        let ids = live.flat_map(|point| used(&point.plan)).filter(|id| Some(*id) != except);
+        let mut tables = ids.filter_map(|id| old.table_by_id(id));
         tables.find(|table| new.table_by_id(table.id) != Some(*table)).map(|table| table.name.clone())
     }
 }
