@@ -50,15 +50,20 @@ impl CopyInState {
         let triggers = Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context);
         // A duplicate key must be reported before AFTER triggers fire.
         let check = if triggers.is_some() { KeyCheck::Statement } else { KeyCheck::Storage };
+        let has_effects = plan.target.has_effects()
+            || plan.defaults.iter().any(Expr::has_effects)
+            || triggers.as_ref().is_some_and(|triggers| triggers.run_between_rows());
+        let mut writer = Box::new(RowWriter::new(plan.target.clone(), check));
+        if !has_effects && triggers.as_ref().is_some_and(|triggers| triggers.queue_rows()) {
+            writer.check_all_keys();
+        }
         Ok(CopyInState {
             reader: CopyReader::new(plan.options.clone()),
-            writer: Box::new(RowWriter::new(plan.target.clone(), check)),
+            writer,
             defaults: plan.defaults.iter().map(once).collect::<Result<_, _>>()?,
             volatile: plain.into_iter().filter(|column| plan.defaults[*column].is_volatile()).collect(),
             calling,
-            has_effects: plan.target.has_effects()
-                || plan.defaults.iter().any(Expr::has_effects)
-                || triggers.as_ref().is_some_and(|triggers| triggers.run_between_rows()),
+            has_effects,
             triggers,
             rows: 0,
             since_yield: 0,

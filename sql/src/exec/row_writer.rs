@@ -100,6 +100,8 @@ pub(super) struct RowWriter {
     target: Arc<Target>,
     /// How many more inserted rows are looked up.
     to_check: u64,
+    /// Whether `to_check` starts over when it runs out.
+    checks_all: bool,
     /// Inserted rows with their entries, which wait to be looked up together.
     inserted: Held,
     /// Rows whose key changes, with their entries. They come when all old ones have gone, so that `SET id = id + 1` neither meets them again nor finds
@@ -123,6 +125,7 @@ impl RowWriter {
         RowWriter {
             target,
             to_check,
+            checks_all: false,
             inserted,
             moved,
             rekeyed,
@@ -131,6 +134,11 @@ impl RowWriter {
             used: TableUse::default(),
             evaluator: StoredEvaluator::default(),
         }
+    }
+
+    /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
+    pub(super) fn check_all_keys(&mut self) {
+        self.checks_all = true;
     }
 
     /// Replaces `old` by `new`: without an old row it inserts, without a new one it deletes. Rows have all columns of the table, in its order and of
@@ -203,7 +211,7 @@ impl RowWriter {
             if self.to_check.is_multiple_of(CHUNK_ROWS) {
                 self.inserted.write(table, transaction).await?;
             }
-            if self.to_check == 0 && context.nesting.in_subtransaction {
+            if self.to_check == 0 && (self.checks_all || context.nesting.in_subtransaction) {
                 self.to_check = CHECKED_ROWS;
             }
         }

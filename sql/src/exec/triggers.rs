@@ -111,6 +111,13 @@ impl Triggers {
         })
     }
 
+    /// Whether an AFTER trigger is given the changed rows, one by one or as a transition table.
+    pub(super) fn queue_rows(&self) -> bool {
+        self.enabled().any(|(_, trigger)| {
+            trigger.time == TriggerTime::After && (trigger.for_each_row || trigger.new_table.is_some())
+        })
+    }
+
     /// Whether a trigger may fire before the last row has changed.
     pub(super) fn fire_early(&self) -> bool {
         self.enabled().any(|(_, trigger)| trigger.time != TriggerTime::After)

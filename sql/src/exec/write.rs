@@ -117,6 +117,9 @@ impl<'a> Changes<'a> {
         let Some(triggers) = &mut self.triggers else { return Ok(()) };
         self.has_effects |= triggers.run_between_rows();
         self.may_be_overtaken |= self.has_effects || triggers.fire_early();
+        if !self.has_effects && triggers.queue_rows() {
+            self.writer.check_all_keys();
+        }
         triggers.begin(self.run, transaction).await
     }
 
@@ -512,7 +515,8 @@ async fn refuse_modified_keys(
     Ok(())
 }
 
-/// Changes locked rows, each of which is followed by its key.
+/// Changes locked rows, each of which is followed by its key. Triggers can observe the order, so each batch goes by
+/// primary key. That is usually the order of insertion, which applications are used to from PostgreSQL.
 async fn change_spooled(
     plan: &ChangePlan,
     spool: Collected,
@@ -521,10 +525,16 @@ async fn change_spooled(
 ) -> Result<(), Error> {
     let mut batches = spool.into_batches();
     while let Some(rows) = batches.next_batch()? {
-        for (done, mut row) in (1usize..).zip(rows) {
+        let keyed = rows.into_iter().map(|mut row| match row.pop() {
+            Some(Value::Bytes(key)) => Ok((Bytes::copy_from_slice(&key), row)),
+            _ => Err(Error::internal("a spooled row has no key")),
+        });
+        let mut rows = keyed.collect::<Result<Vec<_>, Error>>()?;
+        if plan.access.table.primary_key.is_some() {
+            rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        }
+        for (done, (key, row)) in (1usize..).zip(rows) {
             check_interrupt()?;
-            let Some(Value::Bytes(key)) = row.pop() else { return Err(Error::internal("a spooled row has no key")) };
-            let key = Bytes::copy_from_slice(&key);
             let new = plan.new_row.as_ref().map(|new| evaluate(new, changes.run, &row)).transpose()?;
             let old = Found { placement: Placement::of_key(&plan.access.table, &key)?, key, row };
             changes.make(Some(old), new, Row::new(), transaction).await?;
