@@ -37,6 +37,7 @@ mod select;
 mod source;
 pub(crate) mod statement;
 mod statement_end;
+mod table_owner;
 mod triggers;
 mod upsert;
 pub(crate) mod verify;

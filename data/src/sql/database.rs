@@ -12,7 +12,7 @@ use quorate_management::model::Isolation;
 use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_proto::admin as pb;
-use quorate_sql::catalog::{Catalog, Roles, RolesChange};
+use quorate_sql::catalog::{Catalog, Roles, RolesChange, oids};
 use quorate_sql::databases::Ctype;
 use quorate_sql::error::Error;
 use quorate_sql::exec::relational::NoEngine;
@@ -25,6 +25,9 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::database::state::{Access, DatabaseState, LEVEL_2};
 use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
+
+/// The bytes that a function in an index may hold when the instance evaluates it.
+const OWN_WORK_MEMORY: usize = 64 << 20;
 
 /// A handle to a database, shared by sessions.
 pub struct Database {
@@ -40,15 +43,18 @@ pub(crate) fn own_session(database: &Arc<DatabaseState>, access: Access) -> Resu
         timer: Arc::new(TokioTimer),
         process_id: 0,
         startup_parameters: Vec::new(),
-        work_memory: 0,
+        work_memory: OWN_WORK_MEMORY,
         engine: Arc::new(NoEngine),
     };
-    Session::new(
+    let mut session = Session::new(
         Arc::new(Database { inner: database.clone(), access, tasks: Vec::new() }),
         "quorate".to_owned(),
         database.name.clone(),
         environment,
-    )
+    )?;
+    // Functions in indexes check privileges, which a secured grid grants only to an authenticated session.
+    session.authenticated_as(oids::USER);
+    Ok(session)
 }
 
 impl Database {

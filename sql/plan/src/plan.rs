@@ -310,7 +310,10 @@ impl Plan {
     /// Whether the plan holds under `catalog` and `path`: its names mean the same objects, and those are unchanged.
     pub fn fits(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let is_unchanged = || {
-            self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
+            // Its effects include the triggers of the tables that referential actions change.
+            let may_cascade = self.effects.writers > 0 && self.tables.iter().any(|it| !it.references.is_empty());
+            !(may_cascade && catalog.has_routines())
+                && self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
                 && self.tables.iter().all(|used| catalog.table_by_id(used.id) == Some(used))
                 && self.names.fit_catalog(catalog, path)
         };

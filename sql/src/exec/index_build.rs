@@ -200,6 +200,8 @@ async fn add_entries(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
+    let catalog = transaction.catalog().await?;
+    let context = &*context.for_table(table, &catalog)?;
     let (target, scope) = (context.binder().target(table.clone())?, Scope::of(context));
     let mut entries = Vec::with_capacity(rows.len());
     for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::EXCLUSIVE, transaction).await? {

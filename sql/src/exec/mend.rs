@@ -50,6 +50,7 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
 async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
     let catalog = current_catalog(&mut *context.database.begin(&TransactionOptions::default())?).await?;
     let Some(table) = catalog.table_by_id(id) else { return Ok(Vec::new()) };
+    let context = &*context.for_table(table, &catalog)?;
     let mut notes = violations(table, context).await?;
     for index in &table.indexes {
         let bound = context.binder().bound_index(table, index)?;
@@ -96,8 +97,11 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
         for Found { row, .. } in &page {
             required.iter_mut().for_each(|(at, _, count)| *count += u64::from(row[*at].is_null()));
             for (condition, _, count) in &mut checks {
-                *count +=
-                    u64::from(matches!(condition.eval(&Scope::of(context), row), Ok(Value::Bool(false)) | Err(_)));
+                *count += u64::from(match condition.eval(&Scope::of(context), row) {
+                    Ok(holds) => holds == Value::Bool(false),
+                    // A function that reads tables cannot be evaluated here.
+                    Err(error) => error.code != crate::error::SqlState::FEATURE_NOT_SUPPORTED,
+                });
             }
         }
     }
@@ -139,7 +143,7 @@ impl Mender<'_> {
     fn entries_of(&self, rows: &[Found]) -> Result<Vec<Record>, Error> {
         let entry = |found: &Found| self.bound.entry(self.table, &Scope::of(self.context), &found.key, &found.row);
         let fit = |made: Result<Option<Record>, Error>| match made {
-            Err(error) if matches!(error.code.class(), "22" | "54") => {
+            Err(error) if error.is_raised || matches!(error.code.class(), "22" | "54") => {
                 self.unfit.get_or_init(|| error.message.clone());
                 None
             }

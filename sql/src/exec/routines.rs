@@ -11,8 +11,8 @@ pub(super) mod plpgsql;
 mod read_points;
 mod session_statements;
 mod sql_body;
-pub(super) mod trigger_call;
 mod state;
+pub(super) mod trigger_call;
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -59,7 +59,7 @@ pub(crate) fn call_without_tables(
     let (mut context, mut transaction) = (context.clone(), NoTables);
     context.nesting.has_no_tables = true;
     let mut work = pin!(on_growing_stack(invoke(call, arguments, &context, &mut transaction).boxed()));
-    // Without storage, the work is pending only to yield, or while the query engine computes.
+    // Without storage, the work is pending only to yield.
     loop {
         if let Poll::Ready(result) = work.as_mut().poll(&mut Context::from_waker(futures::task::noop_waker_ref())) {
             return result;

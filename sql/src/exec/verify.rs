@@ -30,7 +30,9 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<IndexRepor
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
     transaction.only_reads(ReadExtent::Block);
     let mut reports = Vec::new();
-    for table in current_catalog(&mut *transaction).await?.tables() {
+    let catalog = current_catalog(&mut *transaction).await?;
+    for table in catalog.tables() {
+        let context = &*context.for_table(table, &catalog)?;
         for index in &table.indexes {
             if !index.building {
                 reports.push(compare(table, index, context, &mut *transaction).await?);

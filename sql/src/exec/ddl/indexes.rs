@@ -126,11 +126,12 @@ impl Editor<'_> {
         if self.created == Some(table.id) {
             return Ok(());
         }
-        let bound = self.context.binder().bound_index(table, index)?;
+        let context = self.context.for_table(table, &self.context.catalog)?.into_owned();
+        let bound = context.binder().bound_index(table, index)?;
         let mut rows = self.held_rows(table).await?;
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
-                if let Some(entry) = bound.entry(table, &Scope::of(&self.context), &found.key, &found.row)? {
+                if let Some(entry) = bound.entry(table, &Scope::of(&context), &found.key, &found.row)? {
                     self.transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?;
                 }
             }

@@ -166,7 +166,9 @@ impl RoutineState {
         let state = self.state();
         let live = state.points.0.iter().filter(|point| Arc::strong_count(point) > 1);
         let used = |plan: &Plan| {
-            written_tables(plan, old).into_iter().chain(Vec::from_iter(plan.tables.iter().map(|it| it.id)))
+            // Foreign keys are checked against the parents in the statement's own catalog.
+            let written = written_tables(plan, old).into_iter().filter_map(|id| old.table_by_id(id));
+            Vec::from_iter(written.flat_map(|table| table.with_related()).chain(plan.tables.iter().map(|it| it.id)))
         };
         let mut tables = live.flat_map(|point| used(&point.plan)).filter_map(|id| old.table_by_id(id));
         tables.find(|table| new.table_by_id(table.id) != Some(*table)).map(|table| table.name.clone())

@@ -1,0 +1,29 @@
+//! Runs the functions in a table's stored expressions as the table's owner during maintenance.
+//!
+//! The owner has chosen that code. It must not get the privileges of a superuser who rebuilds an index, nor those of
+//! the instance's own sessions.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::StatementContext;
+use crate::catalog::{Catalog, Table};
+use crate::context::EvalContext as _;
+use crate::error::Error;
+
+impl StatementContext {
+    /// The context for the indexes and checks of `table`, whose functions are those of `catalog`. Its changes of
+    /// settings do not reach the session.
+    pub(super) fn for_table(&self, table: &Table, catalog: &Arc<Catalog>) -> Result<Cow<'_, Self>, Error> {
+        if !catalog.has_routines() {
+            return Ok(Cow::Borrowed(self));
+        }
+        let (rights, mut context) = (self.rights()?, self.clone());
+        // A restored table may have an owner that is no role in this grid.
+        let owner = rights.of(table.acl.owner.as_deref().unwrap_or(rights.first_superuser()));
+        context.nesting.definer = Some(Arc::new(owner.or_else(|_| rights.of("public"))?));
+        context.top_level = Arc::new(super::routines::TopLevel::new(self.top_level.settings.mark()));
+        context.catalog = catalog.clone();
+        Ok(Cow::Owned(context))
+    }
+}
