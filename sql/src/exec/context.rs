@@ -192,6 +192,10 @@ impl EvalContext for StatementContext {
     }
 
     fn setting(&self, name: &str) -> Option<String> {
+        // A synchronous call cannot wait for the query engine, and the instance's own sessions have none.
+        if self.nesting.has_no_tables && name == "quorate.executor" {
+            return Some("rows".to_owned());
+        }
         self.top_level.settings.changed_view().as_ref().unwrap_or(&self.settings).get(name)
     }
 

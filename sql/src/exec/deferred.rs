@@ -95,7 +95,7 @@ impl Deferred {
     }
 
     /// The ids of the tables with pending trigger events.
-    pub(super) fn tables_with_events(&self) -> BTreeSet<u32> {
+    pub(crate) fn tables_with_events(&self) -> BTreeSet<u32> {
         self.open_events(0).map(|(_, event)| event.table).collect()
     }
 

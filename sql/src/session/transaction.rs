@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 
 use super::Session;
 use super::api::TransactionStatus;
+use super::statement::interrupted;
 use crate::answer::{CommandTag, Notice};
-use crate::cancel::Deadline;
+use crate::cancel::{Deadline, interruptible};
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::exec::deferred::clear_doubts;
@@ -157,11 +158,23 @@ impl Session {
     /// Whether the deferred constraints hold by now.
     async fn check_deferred(&mut self) -> Result<(), Error> {
         let surroundings = self.surroundings();
+        let fires_triggers = !self.remembered.deferred().tables_with_events().is_empty();
+        let mut deadline = self.deadline();
         let Some(open) = &mut self.open else { return Ok(()) };
         open.transaction.allow_partial(false);
         open.transaction.read_as_of(None);
         let context = surroundings.context(&open.transaction.catalog().await?, open.began);
-        match clear_doubts(true, &context, &mut *open.transaction).await {
+        let cleared = {
+            let mut work = Box::pin(clear_doubts(true, &context, &mut *open.transaction));
+            if fires_triggers {
+                // A trigger may never return, and nothing of the commit has been sent yet.
+                let work = interruptible(&self.cancel, deadline.as_mut(), open.deadline.as_mut(), work.as_mut());
+                work.await.map_err(interrupted)?
+            } else {
+                work.await
+            }
+        };
+        match cleared {
             Ok(()) => {
                 self.take_over(&context.top_level);
                 Ok(())

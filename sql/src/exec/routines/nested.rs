@@ -339,6 +339,10 @@ impl Invocation<'_> {
         };
         let (mode, mut notices) = (Mode { alone: false, repeated: false, start: Start::Lazily(rows) }, Vec::new());
         let outcome = Box::pin(perform(run, mode, self.transaction, &mut notices)).await;
+        if matches!(utility, Some(Statement::Lock(_))) {
+            // NOWAIT has changed the transaction's lock timeout, which only a top-level statement resets.
+            self.transaction.set_lock_timeout(self.context.settings.lock_timeout());
+        }
         notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
         let outcome = outcome?;
         if let Some(Statement::Ddl(ddl)) = utility {
