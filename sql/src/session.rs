@@ -267,8 +267,12 @@ impl Session {
     pub fn notices(&mut self) -> Vec<NoticeMessage> {
         let mut notices = std::mem::take(&mut self.notices);
         notices.append(&mut self.remembered.coordination.warnings());
+        let of_routines = self.remembered.routines.take_notices();
+        if notices.is_empty() {
+            return of_routines;
+        }
         notices.retain(|notice| self.settings.view().shows_notice(notice.severity));
-        notices.into_iter().map(NoticeMessage::from).chain(self.remembered.routines.take_notices()).collect()
+        notices.into_iter().map(NoticeMessage::from).chain(of_routines).collect()
     }
 
     /// Forgets a cancel request that came for what ran before.

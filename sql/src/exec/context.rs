@@ -71,6 +71,8 @@ pub(crate) struct Remembered {
     /// Bytes that each stage of a statement may hold.
     pub work_memory: usize,
     has_temporary: AtomicBool,
+    /// False while the following fields are empty, so that most transactions need not lock them.
+    has_transaction_state: AtomicBool,
     row_identifiers: Mutex<RowIdentifiers>,
     deferred: Mutex<Deferred>,
     /// The labels that the open transaction added, by their enum and sort key.
@@ -89,6 +91,7 @@ impl Remembered {
             engine,
             work_memory,
             has_temporary: AtomicBool::new(false),
+            has_transaction_state: AtomicBool::new(false),
             row_identifiers: Mutex::default(),
             deferred,
             new_labels,
@@ -105,25 +108,36 @@ impl Remembered {
     }
 
     pub(crate) fn new_labels(&self) -> MutexGuard<'_, BTreeSet<(u32, Vec<u8>)>> {
+        self.has_transaction_state.store(true, Ordering::Relaxed);
         self.new_labels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Deferred> {
+        self.has_transaction_state.store(true, Ordering::Relaxed);
         self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the commit must check deferred constraints or fire deferred triggers.
+    pub(crate) fn has_deferred_work(&self) -> bool {
+        self.has_transaction_state.load(Ordering::Relaxed) && self.deferred().has_doubts()
     }
 
     /// Forgets what holds for one transaction.
     pub(crate) fn forget_transaction(&self) {
         self.numbers.forget_epochs();
         self.coordination.restore(Mark::default());
-        self.deferred().reset();
         self.routines.forget_transaction();
+        if !self.has_transaction_state.load(Ordering::Relaxed) {
+            return;
+        }
+        self.deferred().reset();
         let mut labels = self.new_labels();
         // Clearing a B-tree runs its destructor even if it is empty.
         if !labels.is_empty() {
             labels.clear();
         }
         crate::board::locked(&self.row_identifiers).clear();
+        self.has_transaction_state.store(false, Ordering::Relaxed);
     }
 }
 
@@ -254,6 +268,7 @@ impl EvalContext for StatementContext {
     }
 
     fn row_identifiers(&self) -> Option<&Mutex<RowIdentifiers>> {
+        self.remembered.has_transaction_state.store(true, Ordering::Relaxed);
         Some(&self.remembered.row_identifiers)
     }
 

@@ -3,6 +3,8 @@
 //! Such a statement runs behind a savepoint of its own, and its rows are held back. When it has lost a race that leaves the transaction whole, its
 //! writes are taken back and it runs again, at a new moment and with the locks that it has.
 
+use std::borrow::Cow;
+
 use super::prepared::Compiled;
 use super::statement::{Attempted, HELD_BACK_BYTES_MAX, Surroundings, backoff, finish, plan};
 use super::transaction::Open;
@@ -30,7 +32,7 @@ pub(super) async fn repeatably(
     let (remembered, hold) = (&surroundings.remembered, hold.max(HELD_BACK_BYTES_MAX));
     let (coordination, savepoint) = (&remembered.coordination, surroundings.savepoint);
     let marks = (remembered.deferred().mark(), coordination.mark(), remembered.routines.checkpoint());
-    let mut again = surroundings.clone();
+    let mut again = Cow::Borrowed(surroundings);
     let mut attempt = 1;
     open.transaction.savepoint(savepoint);
     loop {
@@ -67,7 +69,7 @@ pub(super) async fn repeatably(
         if let Some(lock) = wanted {
             await_lock(coordination, lock, &again).await?;
         } else {
-            (attempt, again.repeated) = (attempt + 1, true);
+            (attempt, again.to_mut().repeated) = (attempt + 1, true);
             if let Some(pause) = backoff(attempt) {
                 coordination.timer.sleep(pause).await;
             }

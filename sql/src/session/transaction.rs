@@ -128,8 +128,9 @@ impl Session {
             self.roll_back().await;
             return Err(error);
         }
-        let has_doubts = self.remembered.deferred().has_doubts();
-        if has_doubts && let Err(error) = Box::pin(self.check_deferred()).await {
+        if self.remembered.has_deferred_work()
+            && let Err(error) = Box::pin(self.check_deferred()).await
+        {
             self.roll_back().await;
             return Err(error);
         }
