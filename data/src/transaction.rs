@@ -8,6 +8,7 @@
 //! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
 
 mod ddl;
+mod id_set;
 mod isolation;
 mod keys;
 mod routing;
@@ -34,6 +35,7 @@ use crate::database::errors::{moved, session_error};
 use crate::database::state::{Access, DatabaseState};
 use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, table_key, transaction_key};
 use ddl::DdlState;
+use id_set::IdSet;
 use isolation::{WeakIsolation, changed_catalog};
 use keys::Shortcut;
 use routing::Partial;
@@ -60,14 +62,14 @@ pub struct SessionTransaction {
     savepoints: Vec<Savepoint>,
     ddl: DdlState,
     /// Tables whose catalog rows were compared.
-    compared: BTreeSet<u32>,
+    compared: IdSet,
     /// Tables whose catalog rows must be compared with the next read, or before the commit. They remain here until
     /// then, since the transaction may continue after a cancelled statement.
-    pending: BTreeSet<u32>,
+    pending: IdSet,
     /// Other rows to compare along with the pending ones, and their expected values.
     expected: Vec<(Bytes, Option<Bytes>)>,
     /// Tables whose writers it blocks.
-    holding: BTreeSet<u32>,
+    holding: IdSet,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
     /// A set that did not respond, and that the transaction continued without.
@@ -133,10 +135,10 @@ impl SessionTransaction {
             altered: None,
             savepoints: Vec::new(),
             ddl: DdlState::default(),
-            compared: BTreeSet::new(),
-            pending: BTreeSet::new(),
+            compared: IdSet::default(),
+            pending: IdSet::default(),
             expected: Vec::new(),
-            holding: BTreeSet::new(),
+            holding: IdSet::default(),
             read_from: None,
             found_down: None,
             wrote_to: Vec::new(),
@@ -203,16 +205,21 @@ impl SessionTransaction {
 
     /// The keys of the catalog rows that are still to be compared.
     fn pending_keys(&self) -> Vec<Bytes> {
-        self.pending
-            .iter()
-            .map(|table| table_key(*table))
-            .chain(self.expected.iter().map(|(key, _)| key.clone()))
-            .collect()
+        self.pending_keys_and(&[])
+    }
+
+    /// [`Self::pending_keys`], followed by `others`.
+    fn pending_keys_and(&self, others: &[Bytes]) -> Vec<Bytes> {
+        let mut keys = Vec::with_capacity(self.pending.len() + self.expected.len() + others.len());
+        keys.extend(self.pending.iter().map(|table| table_key(*table)));
+        keys.extend(self.expected.iter().map(|(key, _)| key.clone()));
+        keys.extend_from_slice(others);
+        keys
     }
 
     /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
-    async fn compare(&mut self, set: SetId, rows: Vec<Option<Bytes>>) -> Result<(), Error> {
-        for (&table, row) in self.pending.iter().zip(&rows) {
+    async fn compare(&mut self, set: SetId, rows: &[Option<Bytes>]) -> Result<(), Error> {
+        for (&table, row) in self.pending.iter().zip(rows) {
             if row.as_ref() != self.known.rows.get(&table) {
                 return Err(Box::pin(self.outdated(set, table)).await);
             }
@@ -249,18 +256,18 @@ impl SessionTransaction {
         if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
             return self.get_relied_on(set, keys).await.map_err(self.fail());
         }
-        let mut all = self.pending_keys();
-        all.extend_from_slice(keys);
+        let all = self.pending_keys_and(keys);
         let mut rows = self.get_relied_on(set, &all).await.map_err(self.fail())?;
-        let values = rows.split_off(all.len() - keys.len());
-        self.compare(set, rows).await?;
-        Ok(values)
+        let compared = all.len() - keys.len();
+        self.compare(set, &rows[..compared]).await?;
+        rows.drain(..compared);
+        Ok(rows)
     }
 
     fn uses(&mut self, id: u32) {
         // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
         let has_read_version = self.altered.is_some() && !self.ddl.merges;
-        if !has_read_version && !self.txn.is_past() && !self.compared.contains(&id) {
+        if !has_read_version && !self.txn.is_past() && !self.compared.contains(id) {
             self.pending.insert(id);
         }
     }
@@ -268,12 +275,14 @@ impl SessionTransaction {
     /// Locks catalog rows in every set, which blocks the commits of all their users. Returns whether any committed row
     /// was newly locked.
     async fn lock_descriptions(&mut self, mut ids: Vec<u32>) -> Result<bool, Error> {
-        ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(id));
+        ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(*id));
         let keys: Vec<Bytes> = ids.iter().copied().map(table_key).collect();
         for set in self.complete() {
             self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
         }
-        self.holding.extend(ids);
+        for id in ids {
+            self.holding.insert(id);
+        }
         Ok(!keys.is_empty())
     }
 
@@ -297,7 +306,7 @@ impl SessionTransaction {
             Box::pin(self.catch_up(&[set])).await?;
         }
         let (set, rows) = Box::pin(self.get_anywhere(set, &self.pending_keys())).await?;
-        self.compare(set, rows).await
+        self.compare(set, &rows).await
     }
 
     /// Reads catalog rows at `set`, and returns the set that responded. While no set participates, any other can
@@ -444,7 +453,12 @@ impl Transaction for SessionTransaction {
         if known.map.routing != self.known.map.routing && !(is_untouched && known.map.complete().any(|is| is == set)) {
             return Err(moved());
         }
-        if self.compared.iter().chain(&self.pending).any(|table| known.rows.get(table) != self.known.rows.get(table)) {
+        if self
+            .compared
+            .iter()
+            .chain(self.pending.iter())
+            .any(|table| known.rows.get(table) != self.known.rows.get(table))
+        {
             return Err(changed_catalog());
         }
         if self.rebase_onto(known) { Ok(false) } else { Err(changed_catalog()) }
@@ -516,7 +530,7 @@ impl Transaction for SessionTransaction {
         let held = tables
             .iter()
             .flat_map(|table| table.with_related())
-            .find(|table| self.database.held.contains(*table) && !self.holding.contains(table));
+            .find(|table| self.database.held.contains(*table) && !self.holding.contains(*table));
         let Some(held) = held.filter(|_| writes) else { return Ok(false) };
         let waiting = self.database.await_table(held, self.reading_set());
         if self.is_untouched() {

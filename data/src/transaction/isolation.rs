@@ -5,7 +5,6 @@
 //! result mixes schemas. The transaction compares those of statements that have locked, checked or written. Any other
 //! table may change meanwhile, and later statements see its new definition.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use quorate_sql::storage::{DetachedView, Isolation, StatementOptions};
 use quorate_txn::coordinator::{self, View};
 use quorate_txn::protocol::SetId;
 
+use super::id_set::IdSet;
 use super::{CutAt, SessionTransaction};
 use crate::database::errors::moved;
 use crate::store::catalog::{CatalogSnapshot, table_key};
@@ -35,7 +35,7 @@ pub(super) struct WeakIsolation {
     /// The catalog may be newer than the transaction's snapshot.
     pub(super) has_adopted: bool,
     /// `pending` and `compares_map` when the statement began.
-    before: (BTreeSet<u32>, bool),
+    before: (IdSet, bool),
 }
 
 /// A read view, and the tables of the statements that read in it.
@@ -43,9 +43,9 @@ pub(super) struct ReadView {
     pub(super) view: View,
     pub(super) cut: CutAt,
     /// Tables not yet passed to the transaction for validation.
-    used: BTreeSet<u32>,
+    used: IdSet,
     /// Tables still to be compared in the view.
-    unseen: BTreeSet<u32>,
+    unseen: IdSet,
     /// The map's routing version when the view was detached.
     routing: Option<u64>,
 }
@@ -56,7 +56,7 @@ impl ReadView {
     }
 
     fn of(view: View, cut: CutAt) -> ReadView {
-        ReadView { view, cut, used: BTreeSet::new(), unseen: BTreeSet::new(), routing: None }
+        ReadView { view, cut, used: IdSet::default(), unseen: IdSet::default(), routing: None }
     }
 
     pub(super) fn uses(&mut self, table: u32) {
@@ -112,7 +112,7 @@ impl SessionTransaction {
         }
         let has_changed = |table| new.rows.get(table) != self.known.rows.get(table);
         let has_moved = new.map.routing != self.known.map.routing;
-        if self.compared.iter().chain(&self.pending).any(has_changed)
+        if self.compared.iter().chain(self.pending.iter()).any(has_changed)
             || (has_moved && !self.wrote_to.is_empty())
             || !self.rebase_onto(new)
         {
@@ -168,14 +168,14 @@ impl SessionTransaction {
         let Some(weak) = &mut self.weak else { return Err(Error::internal("a serializable transaction has no view")) };
         let all: Vec<Bytes> = tables.iter().copied().map(table_key).chain(keys.iter().cloned()).collect();
         let mut rows = self.txn.get_in(&mut weak.read_view.view, set, &all).await.map_err(self.fail())?;
-        let values = rows.split_off(tables.len());
-        self.compare_in_view(set, &tables, &rows).await?;
-        Ok(values)
+        self.compare_in_view(set, &tables, &rows[..tables.len()]).await?;
+        rows.drain(..tables.len());
+        Ok(rows)
     }
 
     /// The tables whose catalog rows the next read of `set` in the view must compare.
     pub(super) fn unseen_tables(&self, set: SetId) -> Vec<u32> {
-        let unseen = self.weak.iter().flat_map(|weak| &weak.read_view.unseen).copied();
+        let unseen = self.weak.iter().flat_map(|weak| weak.read_view.unseen.iter()).copied();
         unseen.filter(|table| !self.txn.writes(set, &table_key(*table))).collect()
     }
 
@@ -198,7 +198,7 @@ impl SessionTransaction {
     /// The statement locks, checks or writes: the commit relies on its tables.
     pub(super) fn rely_on_tables(&mut self) {
         let Some(weak) = &mut self.weak else { return };
-        for table in std::mem::take(&mut weak.read_view.used) {
+        for &table in std::mem::take(&mut weak.read_view.used).iter() {
             self.compares_map |= self.altered.is_none();
             self.uses(table);
         }
@@ -219,7 +219,7 @@ impl SessionTransaction {
         let Some(weak) = &mut self.weak else { return Ok(()) };
         if !weak.read_view.view.has_begun() {
             // Tables that earlier statements depend on cannot be replaced anyway.
-            weak.read_view.unseen.retain(|table| !self.compared.contains(table) && !weak.before.0.contains(table));
+            weak.read_view.unseen.retain(|table| !self.compared.contains(*table) && !weak.before.0.contains(*table));
             if weak.alone {
                 self.rely_on_tables();
             } else if !weak.read_view.unseen.is_empty() && !weak.locks_tables {

@@ -5,7 +5,7 @@
 
 mod batch;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
 
 use super::SessionTransaction;
+use super::id_set::IdSet;
 use crate::database::errors::{moved, recovering, require_disk_space};
 use crate::database::state::Access;
 use crate::store::catalog::MAP;
@@ -38,7 +39,7 @@ pub(super) struct Partial {
     /// In-doubt transactions whose rows are left out.
     omissions: Omissions,
     /// The set numbers reported to the client in this statement.
-    pub(super) told: BTreeSet<u32>,
+    pub(super) told: IdSet,
 }
 
 impl SessionTransaction {

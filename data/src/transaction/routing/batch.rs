@@ -52,7 +52,7 @@ impl SessionTransaction {
         if in_view {
             self.compare_in_view(set, &tables, &rows).await?;
         } else if compared > 0 {
-            self.compare(set, rows).await?;
+            self.compare(set, &rows).await?;
         }
         results.swap(0, first.unwrap_or(0));
         Ok(results)
@@ -98,7 +98,7 @@ impl SessionTransaction {
             return self.get_in_view(set, &[]).await.map(drop);
         }
         let rows = self.txn.get(set, &self.pending_keys()).await.map_err(self.fail())?;
-        self.compare(set, rows).await
+        self.compare(set, &rows).await
     }
 
     /// See [`quorate_sql::storage::Transaction::take_read_counters`].
