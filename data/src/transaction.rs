@@ -412,7 +412,7 @@ impl Transaction for SessionTransaction {
         if self.is_untouched() {
             self.known = self.database.starting_point().await;
         }
-        if self.weak.is_some() {
+        if self.needs_first_cut() {
             Box::pin(self.take_first_cut()).await?;
         }
         Ok(self.known.catalog.clone())
@@ -712,14 +712,14 @@ impl Transaction for SessionTransaction {
         if let Some(altered) = self.altered.clone() {
             Box::pin(self.prepare_ddl(altered)).await?;
         }
-        let (catalog, mut this) = (self.own_catalog(), *self);
-        let fail = |error| session_error(error, &catalog, &this.database.router);
+        let catalog = self.own_catalog();
+        let fail = |error| session_error(error, &catalog, &self.database.router);
         // Only a transaction with a record can be looked up. For others, a participant that never saw them would report
         // "aborted".
-        let recorded = if this.recorded { Some(this.txn.id().0) } else { None };
-        let committed = this.txn.commit().await.inspect_err(|error| this.database.held.note(error));
+        let recorded = if self.recorded { Some(self.txn.id().0) } else { None };
+        let committed = self.txn.commit().await.inspect_err(|error| self.database.held.note(error));
         if let Ok(Some(at)) = committed {
-            this.database.durability.note_commit(at);
+            self.database.durability.note_commit(at);
         }
         committed.map(drop).map_err(|error| match (fail(error), recorded) {
             (error, Some(id)) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => error.with_hint(format!(
@@ -727,14 +727,14 @@ impl Transaction for SessionTransaction {
             )),
             (error, _) => error,
         })?;
-        if this.altered.is_some() {
+        if self.altered.is_some() {
             // The gateway's next statement then sees this DDL without a retry. A failure here does not fail the commit.
-            let set = this.known.sets[0].0;
-            if let Err(error) = Box::pin(this.database.refresh_catalog(set)).await {
-                tracing::debug!(database = this.database.name, %error, "cannot refresh the catalog yet; will retry");
+            let set = self.known.sets[0].0;
+            if let Err(error) = Box::pin(self.database.refresh_catalog(set)).await {
+                tracing::debug!(database = self.database.name, %error, "cannot refresh the catalog yet; will retry");
             }
-            if this.queues {
-                Box::pin(this.database.announce_catalog(this.known.version.version + 1)).await;
+            if self.queues {
+                Box::pin(self.database.announce_catalog(self.known.version.version + 1)).await;
             }
         }
         Ok(())

@@ -343,9 +343,12 @@ impl Conversation {
     ) -> Result<Progress, Trouble> {
         let mut left = limit.unwrap_or(usize::MAX);
         while left > 0 {
-            let Some(mut batch) = self.io.drive(rows.next(&mut self.session, left)).await? else {
-                return Ok(Progress::Complete);
+            let next = if rows.holds_all_rows() {
+                rows.next_held(left)
+            } else {
+                self.io.drive(rows.next(&mut self.session, left)).await?
             };
+            let Some(mut batch) = next else { return Ok(Progress::Complete) };
             self.report_notices();
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
             for (at, column) in rows.columns().iter().enumerate() {

@@ -253,11 +253,11 @@ impl Sets for Router {
         loop {
             let (mut asked, mut named, mut unreachable) = (Vec::new(), None, 0);
             while let Some(to) = named.take().or_else(|| self.candidate(set, &asked)) {
-                asked.push(to);
+                let mut hinted = None;
                 match self.ask(to, set, &request).await {
                     Ok(Response { result: Err(Failure::NotLeader { hint }), .. }) => {
                         self.note_leader(set, None);
-                        named = hint.filter(|hint| !asked.contains(hint));
+                        hinted = hint;
                     }
                     Ok(response) => {
                         self.note_leader(set, Some(to));
@@ -270,6 +270,9 @@ impl Sets for Router {
                         return Err(CallError::Lost(set));
                     }
                 }
+                // Only after a miss, so that the usual call allocates nothing here.
+                asked.push(to);
+                named = hinted.filter(|hint| !asked.contains(hint));
             }
             let members = self.sets.read().get(&set).map_or(0, |members| members.instances.len());
             if (unreachable * 2 >= members && begun.elapsed() >= UNAVAILABLE_AFTER) || self.any_ended(&[set]) {

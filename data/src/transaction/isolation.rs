@@ -127,16 +127,17 @@ impl SessionTransaction {
     }
 
     /// At REPEATABLE READ, a block's first statement fixes its snapshot, whatever that statement reads.
-    pub(super) async fn take_first_cut(&mut self) -> Result<(), Error> {
-        let is_due = |weak: &WeakIsolation| {
+    pub(super) fn needs_first_cut(&self) -> bool {
+        self.weak.as_ref().is_some_and(|weak| {
             weak.isolation == Isolation::RepeatableRead
                 && !weak.alone
                 && !weak.locks_tables
                 && weak.read_view.cut == CutAt::Any
-        };
-        if !self.weak.as_deref().is_some_and(is_due) {
-            return Ok(());
-        }
+        })
+    }
+
+    /// Takes the snapshot that [`Self::needs_first_cut`] asks for.
+    pub(super) async fn take_first_cut(&mut self) -> Result<(), Error> {
         let routing = self.known.map.routing;
         self.take_view_cut(false).await?;
         // Later statements could not be replanned.
@@ -147,7 +148,7 @@ impl SessionTransaction {
 
     /// Called before a read in the view: takes a global read snapshot if this kind of read needs one.
     pub(super) async fn take_view_cut(&mut self, scan: bool) -> Result<(), Error> {
-        let (sets, routing) = (self.known.map.participants(), self.known.map.routing);
+        let routing = self.known.map.routing;
         let Some(weak) = &mut self.weak else { return Ok(()) };
         if weak.read_view.routing.is_some_and(|detached| detached != routing) {
             return Err(moved());
@@ -157,8 +158,9 @@ impl SessionTransaction {
             return Ok(());
         }
         weak.read_view.cut = CutAt::None;
+        let sets = self.known.map.participants();
         // If none can be taken, the view is validated instead.
-        weak.read_view.view.take_cut(&sets).await.map(drop).map_err(self.fail())
+        Box::pin(weak.read_view.view.take_cut(&sets)).await.map(drop).map_err(self.fail())
     }
 
     /// Reads keys of a set in the view, together with the catalog rows that are still to be compared there.

@@ -29,7 +29,7 @@ impl SessionTransaction {
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let in_view = mode == ReadMode::Client && self.weak.is_some();
         if in_view {
-            Box::pin(self.take_view_cut(false)).await?;
+            self.take_view_cut(false).await?;
         } else {
             self.relies_on_map().await;
         }

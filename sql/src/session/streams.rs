@@ -111,17 +111,26 @@ impl RowStream {
         Ok(Some(rows))
     }
 
+    /// Whether all remaining rows are in memory, so that [`RowStream::next_held`] can replace [`RowStream::next`].
+    pub fn holds_all_rows(&self) -> bool {
+        self.is_read() && self.cursor.is_none()
+    }
+
+    /// The next rows that are in memory, `max_rows` at most; `None` if there are none.
+    pub fn next_held(&mut self, max_rows: usize) -> Option<Vec<Row>> {
+        let rows: Vec<Row> = if max_rows >= self.ready.len() {
+            std::mem::take(&mut self.ready).collect()
+        } else {
+            self.ready.by_ref().take(max_rows).collect()
+        };
+        self.given += rows.len() as u64;
+        (!rows.is_empty()).then_some(rows)
+    }
+
     /// As [`RowStream::next`], for what does not come from a cursor.
     pub(super) async fn own_next(&mut self, session: &mut Session, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         loop {
-            let whole = max_rows >= self.ready.len();
-            let rows: Vec<Row> = if whole {
-                std::mem::take(&mut self.ready).collect()
-            } else {
-                self.ready.by_ref().take(max_rows).collect()
-            };
-            if !rows.is_empty() {
-                self.given += rows.len() as u64;
+            if let Some(rows) = self.next_held(max_rows) {
                 return Ok(Some(rows));
             }
             let Some(mut more) = self.more.take() else { return Ok(None) };
