@@ -95,6 +95,9 @@ struct Values {
     durable_commit: bool,
     /// `session_authorization`, once it has been set.
     authorization: Option<String>,
+    /// Copies from `texts` of the two settings that every statement reads. See [`Values::derive_role_and_path`].
+    role: Option<String>,
+    search_path: Option<String>,
 }
 
 /// The default of `search_path`.
@@ -126,12 +129,12 @@ impl View {
 
     /// The text of `search_path`.
     pub fn search_path(&self) -> &str {
-        self.0.texts.get("search_path").map_or(DEFAULT_SEARCH_PATH, String::as_str)
+        self.0.search_path.as_deref().unwrap_or(DEFAULT_SEARCH_PATH)
     }
 
     /// What SET ROLE has chosen.
     pub fn role(&self) -> Option<&str> {
-        self.0.texts.get("role").map(String::as_str).filter(|role| *role != "none")
+        self.0.role.as_deref()
     }
 
     /// The user of SET SESSION AUTHORIZATION.
@@ -286,7 +289,9 @@ impl Settings {
     /// Gives a read-only setting the value of the session's database.
     pub fn preset(&mut self, name: &str, value: &str) {
         for values in [&mut self.initial, &mut self.committed, &mut self.pending, &mut self.current] {
-            Arc::make_mut(values).texts.insert(name.to_owned(), value.to_owned());
+            let values = Arc::make_mut(values);
+            values.texts.insert(name.to_owned(), value.to_owned());
+            values.derive_role_and_path();
         }
     }
 
@@ -345,6 +350,7 @@ impl Settings {
                     }
                     new.texts.remove("role");
                     new.texts.extend(old.texts.get("role").map(|role| ("role".to_owned(), role.clone())));
+                    new.derive_role_and_path();
                 }
                 (self.current, self.pending) = (Arc::new(values), Arc::new(pending));
                 Ok(())
@@ -648,9 +654,17 @@ impl Values {
             "session_authorization" => {
                 self.authorization = Some(text.to_owned()).filter(|user| !user.is_empty());
                 self.texts.remove("role");
+                self.derive_role_and_path();
             }
+            "role" | "search_path" => self.derive_role_and_path(),
             _ => {}
         }
+    }
+
+    /// Must follow each change of `role` or `search_path` in `texts`.
+    fn derive_role_and_path(&mut self) {
+        self.role = self.texts.get("role").filter(|role| *role != "none").cloned();
+        self.search_path = self.texts.get("search_path").cloned();
     }
 
     fn reset(&mut self, name: &str, initial: &Values) -> Result<(), Error> {

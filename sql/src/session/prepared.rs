@@ -175,7 +175,8 @@ fn alike(described: &[Column], columns: &[Column]) -> bool {
     // A user-defined type stays the same when it is renamed or gets a label.
     let wire_type = |column: &Column| (column.ty.oid(), column.ty.modifier());
     let alike = |(a, b): (&Column, &Column)| a.name == b.name && (a.ty == b.ty || wire_type(a) == wire_type(b));
-    columns.len() == described.len() && columns.iter().zip(described).all(alike)
+    // Usually both are the columns of one plan.
+    std::ptr::eq(columns, described) || (columns.len() == described.len() && columns.iter().zip(described).all(alike))
 }
 
 /// The statements of one text.
