@@ -83,3 +83,27 @@ fn nonsense_is_refused() {
     assert_eq!(code("lock_timeout", "0"), Ok(()));
     assert_eq!(code("lock_timeout", "soon"), Err("22023".to_owned()));
 }
+
+#[test]
+fn the_role_and_the_search_path_follow_every_way_to_change_them() {
+    let mut s = settings();
+    let both = |s: &Settings| (s.view().role().map(str::to_owned), s.view().search_path().to_owned());
+    let set_both = |s: &mut Settings| {
+        s.set(SetScope::Session, "role", &value("bob")).expect("set");
+        s.set(SetScope::Session, "search_path", &value("app")).expect("set");
+    };
+    let (bob, default_path) = (Some("bob".to_owned()), DEFAULT_SEARCH_PATH.to_owned());
+    set_both(&mut s);
+    assert_eq!(both(&s), (bob.clone(), "app".to_owned()));
+    s.reset(None).expect("reset");
+    assert_eq!(both(&s), (bob, default_path.clone()));
+    s.set(SetScope::Session, "role", &value("none")).expect("set");
+    assert_eq!(both(&s).0, None);
+    set_both(&mut s);
+    s.set(SetScope::Session, "session_authorization", &value("cat")).expect("set");
+    assert_eq!(both(&s), (None, "app".to_owned()));
+    set_both(&mut s);
+    s.reset(Some("role")).expect("reset");
+    s.reset(Some("search_path")).expect("reset");
+    assert_eq!(both(&s), (None, default_path));
+}
