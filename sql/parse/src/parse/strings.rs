@@ -439,7 +439,7 @@ mod tests {
             ("copy t from stdin with (format 'binary')", "COPY in binary format"),
             ("copy t from 'file'", "COPY from or to a server-side file"),
             ("create database d encoding 'LATIN1' lc_collate = 'C'", "encoding LATIN1"),
-            ("comment on view v is 'x'", "COMMENT"),
+            ("comment on rule r on t is 'x'", "COMMENT"),
         ] {
             let error = parse(text).map(|_| ()).expect_err(text);
             assert_eq!(error.code.as_str(), "0A000", "{text}: {}", error.message);
