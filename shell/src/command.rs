@@ -64,7 +64,7 @@ Statements (a semicolon runs them; Ctrl-C cancels a running one)
 
 Tables
   \\d, \\dt            all tables
-  \\d NAME            one table with its columns
+  \\d NAME            one table or view with its columns
   \\l                 databases
 
 Results
@@ -183,12 +183,15 @@ pub const TABLES: &str = "SELECT schemaname AS \"Schema\", tablename AS \"Name\"
 /// The query of `\l`.
 pub const DATABASES: &str = "SELECT datname AS \"Name\" FROM pg_catalog.pg_database ORDER BY datname";
 
-/// The query for a table of `\d`: schema, primary key, distribution.
+/// The query for a table or view of `\d`: schema, primary key, distribution. A view has no distribution.
 pub fn table_query(schema: Option<&str>, table: &str) -> String {
-    let schema = schema
-        .map_or(" AND pg_table_is_visible(oid)".to_owned(), |schema| format!(" AND schemaname = {}", literal(schema)));
+    let schema =
+        schema.map_or("pg_table_is_visible(c.oid)".to_owned(), |schema| format!("n.nspname = {}", literal(schema)));
     format!(
-        "SELECT schemaname, primary_key, distribution FROM pg_catalog.quorate_tables WHERE tablename = {}{schema} ORDER BY schemaname",
+        "SELECT n.nspname, t.primary_key, t.distribution FROM pg_catalog.pg_class c \
+         JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
+         LEFT JOIN pg_catalog.quorate_tables t ON t.schemaname = n.nspname AND t.tablename = c.relname \
+         WHERE c.relname = {} AND {schema} AND (c.relkind = 'v' OR t.tablename IS NOT NULL) ORDER BY n.nspname",
         literal(table)
     )
 }

@@ -595,9 +595,10 @@ impl Shell {
         // The count at its end would be one of columns, not of rows.
         let text = text.rsplit_once('(').map_or(text.as_str(), |(lines, _)| lines);
         let key = key.map(|key| format!("Primary key: ({key})\n")).unwrap_or_default();
+        let kind = if distribution.is_some() { "Table" } else { "View" };
         let distribution =
             distribution.map(|distribution| format!("Distribution: {distribution}\n")).unwrap_or_default();
-        self.print(&printable::text(&format!("Table \"{found}.{table}\"\n{text}{key}{distribution}\n")));
+        self.print(&printable::text(&format!("{kind} \"{found}.{table}\"\n{text}{key}{distribution}\n")));
         Ok(())
     }
 

@@ -245,6 +245,8 @@ async fn tables_are_described() {
     ] {
         assert!(results.contains(part), "{part:?} is missing in\n{results}");
     }
+    let (_, results, messages) = run_script(&server, "CREATE VIEW w AS SELECT v FROM t;\n\\d w\n", false).await;
+    assert!(results.contains("View \"public.w\"") && results.contains("character varying(10)"), "{results}{messages}");
     let (code, _, messages) = run_script(&server, "\\d nothing\n", false).await;
     assert_eq!(code, EXIT_SCRIPT);
     assert!(messages.contains("Did not find any table named \"nothing\""), "{messages}");
