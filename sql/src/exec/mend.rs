@@ -54,9 +54,23 @@ async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, 
     let mut notes = violations(table, context).await?;
     for index in &table.indexes {
         let bound = context.binder().bound_index(table, index)?;
-        let mender = Mender { table, index, bound, context, unfit: OnceLock::new() };
-        mender.remove_surplus().await?;
-        let duplicates = mender.add_missing().await?;
+        let mender = Mender { table, index, bound, context, unfit: OnceLock::new(), broken: OnceLock::new() };
+        let repaired = async {
+            mender.remove_surplus().await?;
+            mender.add_missing().await
+        };
+        let duplicates = match (repaired.await, mender.broken.get()) {
+            (Err(_), Some(why)) => {
+                notes.push(format!(
+                    "Index \"{}\" of table \"{}\" could not be repaired and may give wrong results, because its \
+                     expression fails ({why}): correct the function, then REINDEX TABLE",
+                    index.name,
+                    table.display_name()
+                ));
+                continue;
+            }
+            (repaired, _) => repaired?,
+        };
         let named = duplicates.iter().take(DUPLICATES_NAMED).map(|key| table.show_key(key).unwrap_or_default());
         let named = named.collect::<Vec<_>>().join(", ");
         let keys = match duplicates.len() {
@@ -133,6 +147,8 @@ struct Mender<'a> {
     context: &'a StatementContext,
     /// What is wrong with a row that has come back although the index was made without it.
     unfit: OnceLock<String>,
+    /// The error of a function that a retry would not cure. It says nothing about the row, so no entry is removed.
+    broken: OnceLock<String>,
 }
 
 impl Mender<'_> {
@@ -146,6 +162,10 @@ impl Mender<'_> {
             Err(error) if error.is_raised || matches!(error.code.class(), "22" | "54") => {
                 self.unfit.get_or_init(|| error.message.clone());
                 None
+            }
+            Err(error) if !error.ends_transaction() && !matches!(error.code.class(), "53" | "57") => {
+                self.broken.get_or_init(|| error.message.clone());
+                Some(Err(error))
             }
             other => other.transpose(),
         };

@@ -61,7 +61,7 @@ pub(super) struct Surroundings {
     pub(super) commits: bool,
     /// And has done nothing before it.
     pub(super) alone: bool,
-    /// It is the query of a cursor, which locks rows only as they are fetched.
+    /// It is the query of a cursor, which locks rows and calls VOLATILE routines only as rows are fetched.
     is_cursor: bool,
     /// The statement has lost a race before.
     pub(super) repeated: bool,
@@ -73,7 +73,8 @@ pub(super) struct Surroundings {
 impl Surroundings {
     /// The mode in which to run `plan`, holding back `hold` bytes of a query's rows.
     pub(super) fn mode(&self, plan: &Plan, hold: usize) -> Mode {
-        let start = if self.is_cursor && plan.effects.locks { Start::Lazily(Some(1)) } else { Start::Holding(hold) };
+        let is_lazy = self.is_cursor && plan.effects.has_effects_per_row();
+        let start = if is_lazy { Start::Lazily(Some(1)) } else { Start::Holding(hold) };
         Mode { alone: self.alone, repeated: self.repeated, start }
     }
 

@@ -129,7 +129,7 @@ impl RowStream {
             let batch = session.continued(live, async |open: &mut Open| {
                 let plan = run.plan.clone();
                 let Body::Select(select) = &plan.body else { return Err(Error::internal("rows of what is no query")) };
-                let demand = if plan.effects.locks { max_rows } else { usize::MAX };
+                let demand = if plan.effects.has_effects_per_row() { max_rows } else { usize::MAX };
                 match stream.pull(select, &Frame::new(run), &mut Reader::Direct(&mut *open.transaction), demand).await {
                     Ok(None) => open.transaction.end_statement().await.map(|()| None),
                     Ok(batch) => Ok(batch),

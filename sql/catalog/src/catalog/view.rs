@@ -20,6 +20,8 @@ pub struct View {
     pub check_option: Option<CheckOption>,
     pub security_barrier: Option<bool>,
     pub security_invoker: Option<bool>,
+    /// The names of its options, in the order in which they were last set.
+    pub option_order: Vec<String>,
 }
 
 /// Whether a view is automatically updatable, or the reason why not. Stored by variant index: only append.
@@ -112,7 +114,10 @@ impl View {
         let check = self
             .check_option
             .map(|option| format!("check_option={}", if option == CheckOption::Local { "local" } else { "cascaded" }));
-        flags.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))).chain(check).collect()
+        let flags = flags.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
+        let mut options = Vec::from_iter(flags.chain(check));
+        options.sort_by_key(|option| self.option_order.iter().position(|name| option.starts_with(name.as_str())));
+        options
     }
 }
 

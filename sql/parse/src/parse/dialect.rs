@@ -260,7 +260,8 @@ impl Dialect for QuorateDialect {
             if is_behind_any(parser) && self.behind_parentheses(parser, 0) == Behind::Query {
                 return Some(parser.parse_query().map(Expr::Subquery));
             }
-            if is_parenthesis(parser, 1) && self.behind_parentheses(parser, 1) == Behind::Query {
+            let is_values = super::is_word(parser.peek_nth_token_ref(1), "VALUES") && is_parenthesis(parser, 2);
+            if is_values || is_parenthesis(parser, 1) && self.behind_parentheses(parser, 1) == Behind::Query {
                 parser.advance_token();
                 let query = parser.parse_query();
                 return Some(query.and_then(|query| {

@@ -88,6 +88,11 @@ impl Effects {
         self.writers > 0 || self.is_utility || self.locks
     }
 
+    /// Whether a query must compute a row only when it is fetched.
+    pub fn has_effects_per_row(&self) -> bool {
+        self.locks || self.calls_volatile
+    }
+
     /// Whether statements inside its routines may use tables.
     pub fn nests_statements(&self) -> bool {
         self.calls_stable || self.calls_volatile

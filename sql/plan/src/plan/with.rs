@@ -186,11 +186,13 @@ impl Binder<'_> {
         }
         for (n, (column, ty)) in step.columns.iter().zip(&types).enumerate() {
             let common = common_type("UNION", &[ty.clone(), column.ty.clone()])?;
-            if !common.same_base(ty) {
+            // Other mixtures of modifiers, which PostgreSQL refuses too, stay accepted.
+            let is_wider = column.ty.same_base(ty) && (0..column.ty.modifier()).contains(&ty.modifier());
+            if !common.same_base(ty) || is_wider {
                 let message = format!(
                     "recursive query \"{name}\" column {} has type {} in non-recursive term but type {} overall",
                     n + 1,
-                    ty.plain_name(),
+                    if is_wider { ty.to_string() } else { ty.plain_name() },
                     common.plain_name()
                 );
                 return Err(Error::new(SqlState::DATATYPE_MISMATCH, message)

@@ -1,4 +1,4 @@
-//! `pg_depend` and `pg_description`, which identify objects and their parts in the same way.
+//! `pg_depend`, `pg_shdepend` and `pg_description`, which identify objects and their parts in the same way.
 
 use super::constraints::CONSTRAINT;
 use super::relations::{CLASS, DEFAULTS};
@@ -9,7 +9,7 @@ use super::{Definition, Sources, system_table};
 use crate::catalog::{Address, Catalog, Dependency, DependencyKind, Object, Part, oids};
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&DEPEND, &DESCRIPTION];
+pub(super) const TABLES: &[&Definition] = &[&DEPEND, &SHARED_DEPEND, &DESCRIPTION];
 
 /// An address in PostgreSQL's terms.
 struct Identity {
@@ -38,6 +38,19 @@ fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
     Identity { class: oids::system_table(table.oid), oid, column }
 }
 
+/// Leaves out a policy's use of a table if it also uses one of the table's columns, as PostgreSQL does.
+fn without_implied(edges: impl IntoIterator<Item = Dependency>) -> Vec<Dependency> {
+    let mut edges = Vec::from_iter(edges);
+    let is_by_column =
+        |edge: &&Dependency| matches!((edge.dependent.part, edge.referenced.part), (Part::Policy(_), Part::Column(_)));
+    let by_column = edges.iter().filter(is_by_column);
+    let implied = Vec::from_iter(by_column.map(|edge| (edge.dependent, Address::whole(edge.referenced.object))));
+    edges.retain(|edge| {
+        !matches!(edge.kind, DependencyKind::Normal) || !implied.contains(&(edge.dependent, edge.referenced))
+    });
+    edges
+}
+
 fn dependencies(sources: &Sources<'_>) -> impl Iterator<Item = (Identity, Identity, DependencyKind)> {
     let catalog = sources.catalog;
     // PostgreSQL's identity columns have no default.
@@ -45,7 +58,7 @@ fn dependencies(sources: &Sources<'_>) -> impl Iterator<Item = (Identity, Identi
         (Part::Default(id), Some(table)) => !table.column_by_id(id).is_identity(),
         _ => true,
     };
-    let edges = sources.objects().flat_map(|object| catalog.dependencies(object)).filter(is_shown);
+    let edges = sources.objects().flat_map(|object| without_implied(catalog.dependencies(object))).filter(is_shown);
     edges.map(|edge| (identity(catalog, edge.dependent), identity(catalog, edge.referenced), edge.kind))
 }
 
@@ -64,6 +77,35 @@ system_table! {
             DependencyKind::Automatic => "a",
             DependencyKind::Internal => "i",
         };
+    }
+}
+
+/// The owners of tables and views, and the roles of policies, each with its `deptype`. PostgreSQL records no
+/// dependency on the first superuser.
+fn role_dependencies(sources: &Sources<'_>) -> Vec<(Identity, u32, &'static str)> {
+    let mut rows = Vec::new();
+    for table in sources.tables() {
+        let part = |part| identity(sources.catalog, Address { object: table.id, part });
+        rows.push((part(Part::Whole), sources.rights.shown(table.acl.owner.as_deref()).0, "o"));
+        for policy in &table.policies {
+            for role in &policy.roles {
+                rows.push((part(Part::Policy(policy.id)), sources.rights.shown(Some(role.as_str())).0, "r"));
+            }
+        }
+    }
+    rows.retain(|(_, role, _)| *role != oids::USER);
+    rows
+}
+
+system_table! {
+    SHARED_DEPEND = "pg_catalog"."pg_shdepend"(1214), |sources| role_dependencies(sources), |(object, role, kind)| {
+        "dbid" "oid" = Value::Oid(sources.context.database_oid());
+        "classid" "oid" = Value::Oid(object.class);
+        "objid" "oid" = Value::Oid(object.oid);
+        "objsubid" "int4" = object.column;
+        "refclassid" "oid" = Value::Oid(oids::system_table(super::roles::AUTHID.oid));
+        "refobjid" "oid" = Value::Oid(role);
+        "deptype" "char" = kind;
     }
 }
 

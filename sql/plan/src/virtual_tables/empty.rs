@@ -73,11 +73,6 @@ pub(super) static TABLES: &[Definition] = &[
         "objoid oid, classoid oid, objsubid int4, objtype text, objnamespace oid, objname text, provider text, \
          label text",
     ),
-    catalog(
-        "pg_shdepend",
-        1214,
-        "dbid oid, classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, deptype char",
-    ),
     catalog("pg_shdescription", 2396, "objoid oid, classoid oid, description text"),
     catalog(
         "pg_stat_user_indexes",

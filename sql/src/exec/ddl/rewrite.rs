@@ -61,7 +61,8 @@ impl Editor<'_> {
     }
 
     async fn copy_rows(&mut self, old: &Table, new: &Table, changed: &[(usize, Expr)]) -> Result<(), Error> {
-        let mut writer = RowWriter::new(self.context.binder().target(Arc::new(new.clone()))?, KeyCheck::Storage);
+        let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
+        let mut writer = RowWriter::new(as_owner.binder().target(Arc::new(new.clone()))?, KeyCheck::Storage);
         let (mut rows, mut evaluator) = (self.held_rows(old).await?, StoredEvaluator::default());
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
@@ -70,9 +71,9 @@ impl Editor<'_> {
                 for (position, value) in changed {
                     row[*position] = evaluator.value(value, &found.row, &self.context, self.transaction).await?;
                 }
-                writer.change(None, Some(&mut row), &self.context, self.transaction).await?;
+                writer.change(None, Some(&mut row), &as_owner, self.transaction).await?;
             }
         }
-        writer.finish(&self.context, self.transaction).await
+        writer.finish(&as_owner, self.transaction).await
     }
 }

@@ -25,11 +25,22 @@ pub(in crate::exec) fn is_promoted_to_temporary(create: &CreateView, context: &S
 
 fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
     for option in options {
-        match *option {
-            ViewOption::Check(value) => view.check_option = value,
-            ViewOption::SecurityBarrier(value) => view.security_barrier = value,
-            ViewOption::SecurityInvoker(value) => view.security_invoker = value,
-        }
+        let name = match *option {
+            ViewOption::Check(value) => {
+                view.check_option = value;
+                "check_option"
+            }
+            ViewOption::SecurityBarrier(value) => {
+                view.security_barrier = value;
+                "security_barrier"
+            }
+            ViewOption::SecurityInvoker(value) => {
+                view.security_invoker = value;
+                "security_invoker"
+            }
+        };
+        view.option_order.retain(|earlier| earlier != name);
+        view.option_order.push(name.to_owned());
     }
     match view.check_option.and(view.updatability.obstacle(true)) {
         Some(reason) => {

@@ -68,6 +68,7 @@ impl<'a> Invocation<'a> {
         let mut invocation = Invocation::of_block(caller, transaction)?;
         let context = &mut invocation.context;
         context.nesting.shares_snapshot = routine.volatility != RoutineVolatility::Volatile;
+        context.nesting.below_non_volatile |= context.nesting.shares_snapshot;
         if routine.is_security_definer {
             let rights = context.rights()?;
             let owner = routine.acl.owner.as_deref().unwrap_or(rights.first_superuser());

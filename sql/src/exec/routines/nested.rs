@@ -416,5 +416,5 @@ impl Invocation<'_> {
 
 /// Whether reading ahead would be noticed.
 fn is_fetched_lazily(plan: &Plan) -> bool {
-    plan.effects.locks || plan.effects.calls_volatile || plan.effects.draws || plan.effects.may_wait
+    plan.effects.has_effects_per_row() || plan.effects.draws || plan.effects.may_wait
 }

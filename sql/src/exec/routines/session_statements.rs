@@ -40,6 +40,13 @@ fn needs_own_transaction(command: &str) -> Error {
         .with_hint("Run it as a statement of its own.")
 }
 
+/// Whether the statement itself writes or locks, unlike SET or CALL.
+fn changes_or_locks_data(plan: &Plan) -> bool {
+    let is_change = matches!(&plan.body, Body::Utility(it)
+        if matches!(**it, Statement::Ddl(_) | Statement::SetDefault(_) | Statement::Lock(_)));
+    is_change || plan.effects.writers > 0 || plan.effects.locks
+}
+
 impl Invocation<'_> {
     /// Refuses the kinds of statements that cannot run inside a routine.
     pub(super) fn admit(&self, parsed: &Parsed) -> Result<(), Error> {
@@ -80,6 +87,11 @@ impl Invocation<'_> {
         if context.nesting.shares_snapshot && plan.effects.writes_or_locks() {
             let message = format!("{} is not allowed in a non-volatile function", command(plan));
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if context.nesting.below_non_volatile && changes_or_locks_data(plan) {
+            let message = format!("{} is not allowed in a routine that a non-volatile function calls", command(plan));
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_hint("Declare the calling function VOLATILE."));
         }
         let Body::Utility(statement) = &plan.body else { return Ok(()) };
         let changes_catalog = match &**statement {

@@ -38,6 +38,8 @@ pub(crate) struct Nesting {
     pub relations: Vec<(usize, Arc<Vec<Row>>)>,
     /// It belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
     pub shares_snapshot: bool,
+    /// A STABLE or IMMUTABLE routine is in progress around it, whose caller was planned not to expect writes.
+    pub below_non_volatile: bool,
     /// The transaction reads the past.
     pub reads_past: bool,
     /// A DDL statement around it is incomplete.

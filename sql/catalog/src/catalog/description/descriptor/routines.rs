@@ -250,6 +250,8 @@ pub(super) struct ViewMessage {
     names: Option<PinnedNames>,
     #[prost(bytes = "vec", tag = "8")]
     updatability: Vec<u8>,
+    #[prost(string, repeated, tag = "9")]
+    option_order: Vec<String>,
 }
 
 pub(super) fn view_message(it: &View) -> ViewMessage {
@@ -262,6 +264,7 @@ pub(super) fn view_message(it: &View) -> ViewMessage {
         check_option: pack(&it.check_option),
         security_barrier: it.security_barrier,
         security_invoker: it.security_invoker,
+        option_order: it.option_order.clone(),
     }
 }
 
@@ -275,6 +278,7 @@ pub(super) fn read_view(stored: ViewMessage) -> Result<View, Error> {
         check_option: unpack(&stored.check_option)?,
         security_barrier: stored.security_barrier,
         security_invoker: stored.security_invoker,
+        option_order: stored.option_order,
     })
 }
 

@@ -141,6 +141,7 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
             check_option: Some(ddl::CheckOption::Local),
             security_barrier: Some(rng.random()),
             security_invoker: None,
+            option_order: vec!["check_option".to_owned(), "security_barrier".to_owned()],
         }
         .into(),
     );
