@@ -15,6 +15,9 @@ use crate::answer::Column;
 use crate::error::{Error, SqlState};
 use crate::parse::{Statement, is_modifying, modifying_statement};
 
+/// The columns of RETURNING, if there is one.
+type ReturnedColumns = Option<Arc<[Column]>>;
+
 /// A part of a statement that runs exactly once and to completion.
 #[derive(Clone, Debug)]
 pub struct Part {
@@ -69,7 +72,7 @@ impl Binder<'_> {
         &mut self,
         query: &ast::Query,
         place: &str,
-    ) -> Result<(usize, Option<Arc<[Column]>>), Error> {
+    ) -> Result<(usize, ReturnedColumns), Error> {
         let (statement, visible) = (modifying_statement(query, place)?, self.with.len());
         query.with.iter().try_for_each(|with| self.bind_with(with, None))?;
         let body = self.row_change(&statement)?.ok_or_else(|| Error::internal("a part changes no rows"))?;

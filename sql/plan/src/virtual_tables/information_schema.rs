@@ -213,7 +213,7 @@ system_table! {
         "identity_cycle" "varchar" = yes(column.identity.is_some_and(|sequence| sequence.steps.cycle));
         "is_generated" "varchar" = if column.generated == Some(Generated::Stored) { "ALWAYS" } else { "NEVER" };
         "generation_expression" "varchar" = column.default.as_deref().filter(|_| column.generated.is_some());
-        "is_updatable" "varchar" = yes(writable(sources, column.schema, column.table, Some(&column.name)).update);
+        "is_updatable" "varchar" = yes(writable(sources, column.schema, column.table, Some(column.name)).update);
         "formatted_type" "text" = column.ty.to_string();
     }
 }

@@ -128,7 +128,7 @@ fn privileges(sources: &Sources<'_>, Routine { acl, .. }: &Routine) -> Value {
 
 system_table! {
     PROCEDURE = "pg_catalog"."pg_proc"(1255),
-    |sources| listed().into_iter().map(Entry::BuiltIn).chain(routines(sources).map(Entry::Defined)),
+    |sources| listed().map(Entry::BuiltIn).chain(routines(sources).map(Entry::Defined)),
     |entry| {
         "oid" "oid" = Value::Oid(entry.either(Procedure::oid, |it| it.id));
         "proname" "name" = entry.either(|it| it.name, |it| it.name.as_str());

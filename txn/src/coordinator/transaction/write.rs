@@ -33,7 +33,7 @@ impl Transaction {
             return Err(TxnError::Limit(format!("row is too big: size {size}, maximum size {WRITE_BYTES_MAX}")));
         }
         let (at, savepoint) = (self.part(set), self.within());
-        if !self.marks.is_empty() && !(insert && matches!(self.parts[at].writes.get(&key), Some(Some(_)))) {
+        if !(self.marks.is_empty() || insert && matches!(self.parts[at].writes.get(&key), Some(Some(_)))) {
             self.keep_images(set, &key);
         }
         if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {

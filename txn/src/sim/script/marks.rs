@@ -59,7 +59,7 @@ fn reads_as_of_marks_agree_with_copies() {
         for seed in 0..100 {
             let (rng, mut txn) = (Rng::new(seed), script.gateways[0].1.begin(Options::default()));
             let mut now = State { rows: committed.clone(), log: Vec::new() };
-            let (mut marks, mut savepoints): (Vec<(u64, State)>, Vec<(u64, State)>) = Default::default();
+            let (mut marks, mut savepoints) = (Vec::<(u64, State)>::new(), Vec::<(u64, State)>::new());
             for number in 1..120 {
                 match rng.below(100) {
                     0..50 => {
