@@ -203,7 +203,10 @@ impl Binder<'_> {
                 None => self.level.locked.push(None),
             }
         }
-        let (mut sources, tree) = self.bind_from(&select.from)?;
+        let (mut sources, mut tree) = self.bind_from(&select.from)?;
+        if let Some(tree) = &mut tree {
+            self.guard_join_conditions(tree);
+        }
         self.level.void = tree.as_ref().is_some_and(|tree| tree.is_void(&sources));
         let filter = match &select.selection {
             Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),

@@ -19,6 +19,7 @@ use crate::plan::access::conjuncts;
 use crate::plan::assignment::AssignmentTarget;
 use crate::plan::binder::Binder;
 use crate::plan::expression::Expr;
+use crate::plan::joins::FromTree;
 use crate::plan::level::{Level, Relation, RelationColumn};
 use crate::plan::name_scope::Clause;
 use crate::plan::needs::{CheckedAs, Named, On};
@@ -320,6 +321,27 @@ impl Binder<'_> {
             }
         }
         Ok(filter)
+    }
+
+    /// Keeps join conditions from seeing the rows that a locked barrier view hides. WHERE removes those rows later.
+    pub(in crate::plan) fn guard_join_conditions(&mut self, tree: &mut FromTree) {
+        let FromTree::Join { left, right, on, .. } = tree else { return };
+        self.guard_join_conditions(left);
+        self.guard_join_conditions(right);
+        for relation in 0..self.level.relations.len() {
+            let Some(overlay) = &self.level.relations[relation].overlay else { continue };
+            if !(left.holds(relation) || right.holds(relation)) || on.iter().all(Expr::is_leakproof) {
+                continue;
+            }
+            let layers: Vec<(Vec<Expr>, bool)> =
+                overlay.conditions.iter().rev().skip_while(|(_, is_barrier)| !*is_barrier).cloned().collect();
+            for (mut conditions, _) in layers {
+                for condition in &mut conditions {
+                    condition.map_columns(&mut |column| self.level.hidden_place(relation, column, None));
+                }
+                *on = guarded(conditions.into_iter().map(shareable).collect(), std::mem::take(on));
+            }
+        }
     }
 
     /// The check options of the views through which `table` is written, the lowest first.
