@@ -25,7 +25,7 @@ pub struct Source {
 pub struct GridRestore {
     /// Created unless they exist.
     pub roles: BTreeMap<String, Role>,
-    /// Secures the grid; see [`crate::roles::Roles::seed`].
+    /// Secures the grid; see [`crate::model::roles::Roles::seed`].
     pub seed: Option<Secret>,
     /// Keys to revoke.
     pub revoked: BTreeSet<String>,
