@@ -172,7 +172,11 @@ impl Binder<'_> {
                 }
                 resolved => resolved?,
             };
-        let is_exact = types.iter().zip(&function.arguments).all(|(given, wanted)| given.same_base(wanted));
+        // No overload is a better match for an untyped literal than text, the preferred string type.
+        let is_best = |(given, wanted): (&Type, &Type)| {
+            given.same_base(wanted) || matches!((given, wanted), (Type::Unknown, Type::Text))
+        };
+        let is_exact = types.iter().zip(&function.arguments).all(is_best);
         self.rely_on_overloads(name, is_exact && procedure.is_some())?;
         self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
