@@ -45,7 +45,7 @@ impl Drop for Marked<'_> {
 /// Runs the prerequisites and all parts of a plan. The body of COPY or a utility is left to the caller.
 ///
 /// # Errors
-/// Those of any part.
+/// The error of the first part that fails.
 pub async fn run_parts(
     run: &mut Run,
     database: &dyn Database,

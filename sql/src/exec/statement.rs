@@ -41,7 +41,7 @@ pub(crate) enum Start {
     Lazily(Option<u64>),
 }
 
-/// What an attempt came to.
+/// The result of one attempt to run a statement.
 pub(crate) enum Outcome {
     /// Rows so far, and the stream if there are more.
     Rows(Vec<Row>, Option<Box<SelectStream>>),
@@ -125,8 +125,8 @@ pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<
 
 /// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
 pub(crate) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Error {
-    // Errors of the transaction itself, of the system and of limits say nothing about data. But a row that is newer than the plan's
-    // table looks damaged.
+    // Transaction, system and limit errors do not depend on the data read, so they need no validation. A corruption
+    // error does: a row that is newer than the plan's table definition looks damaged.
     if matches!(error.code.class(), "53" | "57")
         || error.code == SqlState::LOCK_NOT_AVAILABLE
         || (error.ends_transaction() && error.code != SqlState::DATA_CORRUPTED)

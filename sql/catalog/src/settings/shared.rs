@@ -64,7 +64,7 @@ impl SharedSettings {
     /// Makes a change, if `admit` accepts the settings before and after it. Returns the latter.
     ///
     /// # Errors
-    /// Those of both closures; 25001 for a change of the transaction's characteristics that comes too late.
+    /// Errors of either closure; 25001 for a change of the transaction's characteristics that comes too late.
     pub fn change(
         &self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,

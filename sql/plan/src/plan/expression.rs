@@ -620,7 +620,7 @@ impl Comparison {
     /// Compares `operand` with the evaluated right side.
     ///
     /// # Errors
-    /// Those of the cast and the operator.
+    /// Errors of the cast or the operator.
     #[inline]
     pub fn compare(&self, context: &dyn EvalContext, operand: &Value, value: &Value) -> Result<Option<bool>, Error> {
         check_before(operand)?;

@@ -235,7 +235,7 @@ pub fn refuse_outputs(plan: &Plan) -> Result<(), Error> {
 /// The other objects that a stored SQL-standard body uses.
 ///
 /// # Errors
-/// Those of binding.
+/// Name and type errors in the body.
 pub fn uses(routine: &Routine, catalog: &Arc<Catalog>, context: &dyn EvalContext) -> Result<Vec<Address>, Error> {
     let used = bind(routine, catalog, context, false)?.into_iter().flat_map(|bound| bound.uses);
     Ok(used.filter(|used| used.object != routine.id).collect())
@@ -245,7 +245,7 @@ pub fn uses(routine: &Routine, catalog: &Arc<Catalog>, context: &dyn EvalContext
 /// objects that it uses are added to [`Routine::uses`].
 ///
 /// # Errors
-/// Those of parsing and binding; 42P13 for a result of another type; 0A000.
+/// Syntax, name and type errors in the body; 42P13 for a result of another type; 0A000 for an unsupported statement.
 pub fn validate(routine: &mut Routine, catalog: &Arc<Catalog>, context: &dyn EvalContext) -> Result<(), Error> {
     let bound = bind(routine, catalog, context, true).map_err(|error| match error.internal_position {
         Some(_) => error,
