@@ -361,9 +361,13 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
     if let Some(exhausted) = dialect.exhausted.get() {
         return Err(exhausted.into());
     }
-    result.map_err(|stop| match stop {
-        Stop::Refusal(error) => error,
-        Stop::Grammar(error) => grammar_error(&error, &reader.parser.into_tokens(), positions),
+    result.map_err(|stop| {
+        let tokens = reader.parser.into_tokens();
+        let error = match stop {
+            Stop::Refusal(error) => error,
+            Stop::Grammar(error) => grammar_error(&error, &tokens, positions),
+        };
+        refuse::name_feature(error, &tokens, positions)
     })
 }
 

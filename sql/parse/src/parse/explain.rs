@@ -47,7 +47,11 @@ impl Reader<'_> {
     /// EXPLAIN, its first word already read.
     pub(super) fn explain(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
         let options = self.explain_options()?;
+        let may_hold_query = ["CREATE", "DECLARE", "REFRESH", "SELECT"].iter().any(|word| self.sees(word));
         let statement = self.inner_statement(tokens)?;
+        if may_hold_query && !statement.is_about_rows() {
+            return Err(Error::unsupported("EXPLAIN of this statement", "Explain the query that it contains.").into());
+        }
         if !statement.is_about_rows() && !matches!(statement, Statement::Execute { .. }) {
             return Err(Error::syntax("EXPLAIN takes a query, INSERT, UPDATE, DELETE or EXECUTE").into());
         }

@@ -1,5 +1,8 @@
 //! Statements refused by name (0A000), recognised by their first words.
 
+mod clauses;
+
+pub(super) use clauses::name_feature;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
@@ -9,6 +12,7 @@ const NO_HINT: &str = "";
 /// First words, the feature's name, and the hint. The first match counts.
 const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CLUSTER"], "CLUSTER", "Each replica set already stores its rows in primary key order."),
+    (&["CREATE", "FOREIGN", "DATA"], "CREATE FOREIGN DATA WRAPPER", NO_HINT),
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
     (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
     (&["CREATE", "RULE"], "CREATE RULE", "Use a trigger."),

@@ -1,0 +1,205 @@
+//! Names the PostgreSQL feature that made the parser fail, so that valid SQL gets 0A000 instead of a syntax error.
+//!
+//! This runs only after a syntax error, and looks only at the tokens where the parser stopped. It therefore never
+//! rejects a statement that would have parsed, and an earlier typo is still reported as one.
+
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use super::NO_HINT;
+use crate::error::{Error, SqlState};
+use crate::parse::{Positions, is_word};
+
+/// Kinds of object that do not exist here, as they follow CREATE, ALTER or DROP. Longer names come first.
+const OBJECT_KINDS: &[&str] = &[
+    "ACCESS METHOD",
+    "AGGREGATE",
+    "CAST",
+    "COLLATION",
+    "CONVERSION",
+    "DEFAULT CONVERSION",
+    "EVENT TRIGGER",
+    "FOREIGN DATA WRAPPER",
+    "FOREIGN TABLE",
+    "LANGUAGE",
+    "LARGE OBJECT",
+    "OPERATOR CLASS",
+    "OPERATOR FAMILY",
+    "OPERATOR",
+    "PROCEDURAL LANGUAGE",
+    "PUBLICATION",
+    "RULE",
+    "SERVER",
+    "STATISTICS",
+    "SUBSCRIPTION",
+    "TABLESPACE",
+    "TEXT SEARCH CONFIGURATION",
+    "TEXT SEARCH DICTIONARY",
+    "TEXT SEARCH PARSER",
+    "TEXT SEARCH TEMPLATE",
+    "TRANSFORM",
+    "USER MAPPING",
+];
+
+/// A token pattern, the feature's name, and a hint. `_` is any token, and `name` a possibly qualified name. `^` stands
+/// before the first token at which the parser may have stopped; a leading `$` anchors the pattern at the start.
+const CLAUSES: &[(&str, &str, &str)] = &[
+    ("WHERE ^ CURRENT OF", "WHERE CURRENT OF", "Fetch the primary key, and use it in the WHERE clause."),
+    ("^ ROWS FROM (", "ROWS FROM", "Join the functions on their WITH ORDINALITY columns."),
+    ("BETWEEN ^ SYMMETRIC _", "BETWEEN SYMMETRIC", "Use BETWEEN least(a, b) AND greatest(a, b)."),
+    ("BETWEEN ^ ASYMMETRIC _", "BETWEEN ASYMMETRIC", "Omit ASYMMETRIC, which is the default."),
+    ("^ COLLATION FOR (", "COLLATION FOR", NO_HINT),
+    ("GROUP BY ^ DISTINCT _", "GROUP BY DISTINCT", "List the grouping sets without duplicates."),
+    ("GROUP BY ^ ALL _", "GROUP BY ALL", "Omit ALL, which is the default."),
+    ("FETCH _ ^ (", "WITH TIES with a count that is not a literal", NO_HINT),
+    ("^ REPEATABLE ( _ _", "TABLESAMPLE", "Use WHERE random() < fraction."),
+    ("TABLE name ^ OF", "CREATE TABLE … OF type", "List the columns."),
+    ("TABLE IF NOT EXISTS name ^ OF", "CREATE TABLE … OF type", "List the columns."),
+    ("$ ALTER TABLE name ^ *", "ALTER TABLE with *", "Omit the *, which is the default."),
+    ("$ ALTER INDEX name ^ ALTER", "ALTER INDEX … ALTER COLUMN", NO_HINT),
+    ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
+    ("^ ALL IN TABLESPACE", "ALL IN TABLESPACE", NO_HINT),
+    ("^ GRANTED BY", "GRANTED BY", "Omit it, or use SET ROLE first."),
+    ("ON ^ LARGE OBJECT", "a privilege on a large object", NO_HINT),
+    ("ON ^ FOREIGN DATA WRAPPER", "a privilege on a foreign-data wrapper", NO_HINT),
+    ("ON ^ FOREIGN SERVER", "a privilege on a foreign server", NO_HINT),
+    ("$ CREATE _ name ^ SYSID", "SYSID", "Omit it; PostgreSQL ignores it too."),
+    ("$ CREATE _ name WITH ^ USER", "USER in CREATE ROLE", "Use ROLE, or GRANT."),
+    ("IS ^ DOCUMENT", "IS DOCUMENT", NO_HINT),
+    ("IS NOT ^ DOCUMENT", "IS DOCUMENT", NO_HINT),
+    ("$ SET ^ XML OPTION", "SET XML OPTION", NO_HINT),
+];
+
+/// Functions whose arguments have a syntax of their own.
+const XML_FUNCTIONS: &[&str] =
+    &["XMLELEMENT", "XMLEXISTS", "XMLFOREST", "XMLPARSE", "XMLPI", "XMLROOT", "XMLSERIALIZE", "XMLTABLE"];
+
+/// Returns the refusal that explains a syntax error in `tokens`, or else the error itself.
+pub(in crate::parse) fn name_feature(error: Error, tokens: &[TokenWithSpan], positions: &Positions) -> Error {
+    if error.code != SqlState::SYNTAX_ERROR || !error.message.starts_with("syntax error") {
+        return error;
+    }
+    let stop = error.position.and_then(|at| tokens.iter().position(|token| positions.at(token.span.start) == Some(at)));
+    let refusal = object_statement(tokens).or_else(|| {
+        let stop = stop?;
+        clause(tokens, stop).or_else(|| xml_function(&tokens[..stop])).or_else(|| operator(tokens, stop))
+    });
+    match refusal {
+        Some(refusal) => refusal.located(error.position),
+        None => error,
+    }
+}
+
+fn object_statement(tokens: &[TokenWithSpan]) -> Option<Error> {
+    let (first, rest) = tokens.split_first()?;
+    let verb = ["CREATE", "ALTER", "DROP"].into_iter().find(|verb| is_word(first, verb))?;
+    let rest = &rest[match_pattern("OR REPLACE", rest).unwrap_or(0)..];
+    let kind = OBJECT_KINDS.iter().find(|kind| match_pattern(kind, rest).is_some())?;
+    Some(Error::unsupported(format_args!("{verb} {kind}"), NO_HINT))
+}
+
+fn clause(tokens: &[TokenWithSpan], stop: usize) -> Option<Error> {
+    /// No pattern matches more tokens.
+    const LONGEST: usize = 12;
+    let stops_within = |pattern: &str| {
+        let Some((before, after)) = pattern.split_once('^') else { return false };
+        let (before, starts) = match before.strip_prefix('$') {
+            Some(before) => (before, 0..=0),
+            None => (before, stop.saturating_sub(LONGEST)..=stop),
+        };
+        starts.into_iter().any(|start| {
+            let Some(first) = match_pattern(before, &tokens[start..]).map(|length| start + length) else {
+                return false;
+            };
+            match_pattern(after, &tokens[first..]).is_some_and(|length| (first..first + length).contains(&stop))
+        })
+    };
+    let (_, name, hint) = CLAUSES.iter().find(|(pattern, ..)| stops_within(pattern))?;
+    Some(Error::unsupported(name, *hint))
+}
+
+/// The number of leading tokens that `pattern` matches.
+fn match_pattern(pattern: &str, tokens: &[TokenWithSpan]) -> Option<usize> {
+    let mut length = 0;
+    for part in pattern.split_whitespace() {
+        let token = tokens.get(length)?;
+        length += 1;
+        match (part, &token.token) {
+            ("name", Token::Word(_)) => {
+                while tokens.get(length).is_some_and(|next| next.token == Token::Period) {
+                    length = tokens.len().min(length + 2);
+                }
+            }
+            ("_", _) | ("(", Token::LParen) | ("*", Token::Mul) => {}
+            _ if is_word(token, part) => {}
+            _ => return None,
+        }
+    }
+    Some(length)
+}
+
+fn xml_function(before: &[TokenWithSpan]) -> Option<Error> {
+    let mut called = before.windows(2).filter(|pair| pair[1].token == Token::LParen);
+    let name = called.find_map(|pair| XML_FUNCTIONS.iter().find(|name| is_word(&pair[0], name)))?;
+    Some(Error::unsupported(name, "Store XML as text, and process it in the application."))
+}
+
+/// An operator that the tokenizer has split in two, or one that the parser does not accept before ANY or ALL.
+fn operator(tokens: &[TokenWithSpan], stop: usize) -> Option<Error> {
+    let symbol = |token: &TokenWithSpan| {
+        let text = token.token.to_string();
+        (!text.is_empty() && text.chars().all(|character| "+-*/<>=~!@#%^&|`?".contains(character))).then_some(text)
+    };
+    let last = symbol(&tokens[stop])?;
+    let next = tokens.get(stop + 1);
+    if let Some(word) = ["ANY", "SOME", "ALL"].into_iter().find(|word| next.is_some_and(|next| is_word(next, word))) {
+        return Some(Error::unsupported(format_args!("the operator {last} with {word}"), "Use EXISTS with unnest."));
+    }
+    let previous = tokens[..stop].last().filter(|previous| previous.span.end == tokens[stop].span.start)?;
+    Some(Error::unsupported(format_args!("the operator {}{last}", symbol(previous)?), NO_HINT))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::parse::parse;
+
+    fn outcome(text: &str) -> (String, String) {
+        let error = parse(text).map(|_| ()).expect_err(text);
+        (error.code.as_str().to_owned(), error.message.clone())
+    }
+
+    #[test]
+    fn valid_postgresql_is_refused_by_name() {
+        for (text, name) in [
+            ("alter publication p add table t", "ALTER PUBLICATION"),
+            ("drop operator class c using btree", "DROP OPERATOR CLASS"),
+            ("create or replace transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
+            ("create user mapping for public server s", "CREATE USER MAPPING"),
+            ("update t set a = 1 where current of c returning a", "WHERE CURRENT OF"),
+            ("explain delete from t where current of c", "WHERE CURRENT OF"),
+            ("select * from rows from (f(), g())", "ROWS FROM"),
+            ("select 1 where a between symmetric 2 and 1", "BETWEEN SYMMETRIC"),
+            ("create temp table s.t of pair", "CREATE TABLE … OF type"),
+            ("alter index s.i alter column 1 set statistics 10", "ALTER INDEX … ALTER COLUMN"),
+            ("grant select on large object 7 to public", "a privilege on a large object"),
+            ("select xmlelement(name item, 1)", "XMLELEMENT"),
+            ("select row(1) *< row(2)", "the operator *<"),
+            ("select 2 * any ('{1}')", "the operator * with ANY"),
+            ("explain create table t as select 1", "EXPLAIN of this statement"),
+        ] {
+            assert_eq!(outcome(text), ("0A000".to_owned(), format!("{name} is not supported")), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_typo_stays_a_syntax_error() {
+        for text in [
+            "update t set a = = 1 where current of c",
+            "select a, from rows from (f())",
+            "drop tabel t",
+            "explain vacuum",
+        ] {
+            let (code, message) = outcome(text);
+            assert_eq!(code, "42601", "{text}: {message}");
+        }
+    }
+}
