@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import recipes
+from . import recipes, round_trip
 from .harness import servers
 from .harness.cache import CACHE, cached
 from .harness.ports import Ports
@@ -31,6 +31,9 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--quorate", type=Path, metavar="BINARY", help="quorate-admin must be in the same folder")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--postgres", action="store_true", help="prove the recipes: all checks must pass on PostgreSQL")
+    mode.add_argument(
+        "--round-trip", action="store_true", help="dump each program's database from PostgreSQL to Quorate and back"
+    )
     mode.add_argument("--update", action="store_true", help="rewrite passing.txt for the selected programs")
     parser.add_argument("--base-port", type=int, metavar="N", help="search for free ports from here (default: random)")
     parser.add_argument("--logs", type=Path, default=CACHE / "reports/programs", help="folder for failure output")
@@ -84,9 +87,30 @@ def run_checks(program: str, context: Context, logs: Path) -> dict[str, bool]:
             else:
                 passed.add(check.step)
                 verdict = "passes"
-        print(f"{program:<15}{check.name:<26}{time.monotonic() - started:6.1f} s  {verdict}", flush=True)
+        print(f"{program:<17}{check.name:<26}{time.monotonic() - started:6.1f} s  {verdict}", flush=True)
         results[f"{program} {check.name}"] = check.step in passed
     return results
+
+
+def run_round_trips(arguments: argparse.Namespace, ports: Ports) -> int:
+    """Runs each program on PostgreSQL, and checks that the database that it leaves survives a stay in Quorate."""
+    failures = 0
+    with (
+        servers.postgres(ports) as postgres,
+        servers.quorate(arguments.quorate, ports, instances=3, replica_sets=3) as grid,
+    ):
+        for program in arguments.programs:
+            log = arguments.logs / f"{program}.round-trip.log"
+            log.unlink(missing_ok=True)
+            with prepare(program, postgres, ports) as context:
+                failures += not all(run_checks(program, context, arguments.logs).values())
+                try:
+                    round_trip.check(context.database, grid, postgres)
+                except HarnessError as error:
+                    log.write_text(f"{error}\n")
+                    failures += 1
+            print(f"{program:<17}{'round-trip':<36}{f'fails: {log}' if log.exists() else 'passes'}", flush=True)
+    return 1 if failures else 0
 
 
 def main() -> int:
@@ -96,6 +120,8 @@ def main() -> int:
         install(program)
     arguments.logs.mkdir(parents=True, exist_ok=True)
     ports = Ports(arguments.base_port)
+    if arguments.round_trip:
+        return run_round_trips(arguments, ports)
     results: dict[str, bool] = {}
     with (
         servers.postgres(ports)

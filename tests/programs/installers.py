@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from .harness.apt import private_apt
-from .harness.process import run
+from .harness.process import HarnessError, run
 
 
 class Installer(Protocol):
@@ -43,16 +43,29 @@ class Pip:
         run([*pip, "check"])
 
 
+@dataclass(frozen=True)
 class Npm:
-    """node_modules for the recipe's package-lock.json. Write that with `--omit-lockfile-registry-resolved`."""
+    """node_modules for the recipe's package-lock.json. Write that with `--omit-lockfile-registry-resolved`.
+
+    A program that needs a newer Node.js than Debian's names the major version, which comes from conda-forge.
+    """
+
+    node: int | None = None
 
     def key(self, source: Path) -> str:
-        return (source / "package-lock.json").read_text()
+        return f"{self.node or ''}{(source / 'package-lock.json').read_text()}"
 
     def install(self, source: Path, target: Path) -> None:
         for name in ("package.json", "package-lock.json"):
             shutil.copy(source / name, target)
         run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"], cwd=target)
+        if self.node:
+            if not shutil.which("micromamba"):
+                raise HarnessError(f"{source.name} needs micromamba to install Node.js {self.node}: install it")
+            channel = ["--override-channels", "--channel=conda-forge"]
+            run(["micromamba", "create", "--yes", "--prefix", target / "runtime", *channel, f"nodejs={self.node}"])
+            (target / "bin").mkdir()
+            (target / "bin/node").symlink_to(target / "runtime/bin/node")
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Drizzle: generated migrations with an enum and jsonb, and relational queries, which build their result as JSON."""
 
 from programs.installers import Npm
-from programs.recipe import Context, Recipe
+from programs.recipe import Context, Recipe, expect_in
 
 RECIPE = Recipe(Npm())
 
@@ -18,3 +18,8 @@ def migrate(context: Context) -> None:
 def relational_queries(context: Context) -> None:
     context.run("node", "queries.mjs")
     context.expect_sql("SELECT count(*) FROM posts WHERE meta -> 'tags' ? 'sql'", "1")
+
+
+@RECIPE.check("push-finds-no-changes", after=migrate)
+def push_finds_no_changes(context: Context) -> None:
+    expect_in("No changes detected", context.run("drizzle-kit", "push"), "the output of push")

@@ -17,7 +17,7 @@ export const posts = pgTable(
     meta: jsonb(),
     written: timestamp({ withTimezone: true }),
   },
-  (table) => [index().on(table.author)],
+  (table) => [index().on(table.author), index().on(table.written.desc())],
 );
 
 export const authorRelations = relations(authors, ({ many }) => ({ posts: many(posts) }));

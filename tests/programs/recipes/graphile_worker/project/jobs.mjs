@@ -1,0 +1,26 @@
+import assert from "node:assert/strict";
+import { makeWorkerUtils, runOnce } from "graphile-worker";
+
+const options = { connectionString: process.env.DATABASE_URL };
+const utils = await makeWorkerUtils(options);
+for (const n of [1, 2, 3]) await utils.addJob("square", { n }, { queueName: "serial" });
+// The second job with the same key replaces the first.
+for (const n of [4, 5]) await utils.addJob("square", { n }, { jobKey: "latest" });
+await utils.addJob("fail", {}, { maxAttempts: 1 });
+await utils.release();
+
+const squares = [];
+await runOnce({
+  ...options,
+  concurrency: 3,
+  taskList: {
+    square: ({ n }) => void squares.push(n * n),
+    fail() {
+      throw new Error("no luck");
+    },
+  },
+});
+assert.deepEqual(
+  squares.sort((a, b) => a - b),
+  [1, 4, 9, 25],
+);
