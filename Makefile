@@ -7,6 +7,7 @@
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
+#   make suites   the test suites of Django and SQLAlchemy; fails below 97 %                (ARGS="--library django …")
 #   make regress  PostgreSQL's regression files on both servers; a regression fails         (ARGS="join --update …")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
@@ -108,6 +109,10 @@ queries: build
 .PHONY: programs
 programs: build
 	@exec tests/programs/run --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: suites
+suites: build
+	@exec tests/suites/run --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: regress
 regress: build

@@ -1,0 +1,1 @@
+"""The unmodified test suites of database libraries, on PostgreSQL and on Quorate."""
