@@ -9,4 +9,4 @@ RECIPE = Recipe(Npm())
 @RECIPE.check("models")
 def models(context: Context) -> None:
     context.run("node", "models.mjs")
-    context.expect_sql("SELECT email, count(*) FROM posts JOIN authors a ON a.id = author_id GROUP BY 1", "ada@a.test|2")
+    context.expect_sql("SELECT email, role FROM authors", "ada@a.test|editor")
