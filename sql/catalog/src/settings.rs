@@ -562,6 +562,10 @@ impl Values {
         let text = match known.kind {
             Kind::Text => value.to_owned(),
             Kind::Name => shown_name(value),
+            Kind::TextSearchConfig => {
+                let config = quorate_sql_types::extended::text_search::Config::named(value);
+                format!("pg_catalog.{}", config.map_err(|error| invalid().with_detail(format!("{error}.")))?.name())
+            }
             Kind::Bool => on_off(boolean(value).ok_or_else(|| {
                 Error::new(
                     SqlState::INVALID_PARAMETER_VALUE,

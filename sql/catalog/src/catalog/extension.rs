@@ -19,12 +19,18 @@ pub struct AvailableExtension {
 pub const PLPGSQL: &str = "plpgsql";
 
 /// All extensions that can be installed.
-pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 4] = [
+pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 5] = [
     AvailableExtension {
         name: "citext",
         version: "1.6",
         comment: "data type for case-insensitive character strings",
         functions: &["citext"],
+    },
+    AvailableExtension {
+        name: "pg_trgm",
+        version: "1.6",
+        comment: "text similarity measurement and index searching based on trigrams",
+        functions: &["set_limit", "show_limit", "show_trgm", "similarity", "strict_word_similarity", "word_similarity"],
     },
     AvailableExtension {
         name: "pgcrypto",

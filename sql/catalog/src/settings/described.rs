@@ -41,7 +41,9 @@ impl View {
                 Kind::Milliseconds => ("integer", Some((0, i64::from(i32::MAX))), &[][..]),
                 Kind::Seconds => ("integer", Some((0, super::known::SECONDS_MAX.into())), &[][..]),
                 Kind::Word(words) => ("enum", None, words),
-                Kind::Text | Kind::Name | Kind::Format | Kind::Encoding | Kind::Fixed => ("string", None, &[][..]),
+                Kind::Text | Kind::TextSearchConfig | Kind::Name | Kind::Format | Kind::Encoding | Kind::Fixed => {
+                    ("string", None, &[][..])
+                }
             };
             Described {
                 name: known.name.to_owned(),

@@ -27,6 +27,8 @@ pub(super) enum Kind {
     Format,
     /// UTF8 only.
     Encoding,
+    /// The name of a text search configuration.
+    TextSearchConfig,
     /// Not to be changed.
     Fixed,
 }
@@ -83,6 +85,12 @@ pub(super) static KNOWN: &[Known] = &[
     reported("DateStyle", "ISO, MDY", Kind::Format, "How dates are read and printed."),
     known("default_table_access_method", "heap", Kind::Text, ACCEPTED),
     known("default_tablespace", "", Kind::Text, ACCEPTED),
+    known(
+        "default_text_search_config",
+        "pg_catalog.english",
+        Kind::TextSearchConfig,
+        "The configuration of text search functions that are given none.",
+    ),
     known("default_transaction_deferrable", "off", Kind::Bool, ACCEPTED),
     known(
         "default_transaction_isolation",
@@ -256,6 +264,9 @@ pub(super) static KNOWN: &[Known] = &[
     known("parallel_leader_participation", "on", Kind::Bool, ACCEPTED),
     known("parallel_setup_cost", "1000", Kind::Real(0, i32::MAX), ACCEPTED),
     known("parallel_tuple_cost", "0.1", Kind::Real(0, i32::MAX), ACCEPTED),
+    known("pg_trgm.similarity_threshold", "0.3", Kind::Real(0, 1), "The threshold of the % operator."),
+    known("pg_trgm.strict_word_similarity_threshold", "0.5", Kind::Real(0, 1), "The threshold of the <<% operator."),
+    known("pg_trgm.word_similarity_threshold", "0.6", Kind::Real(0, 1), "The threshold of the <% operator."),
     known("plan_cache_mode", "auto", Kind::Word(&["auto", "force_generic_plan", "force_custom_plan"]), ACCEPTED),
     known("plpgsql.check_asserts", "on", Kind::Bool, "Whether ASSERT statements are checked."),
     known("plpgsql.extra_errors", "none", Kind::Text, "Additional PL/pgSQL checks that raise errors."),

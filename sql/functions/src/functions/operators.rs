@@ -67,6 +67,8 @@ pub(super) const COMPARISONS: &[Definition] = &[
     comparable("=(tid, tid) -> bool"),
     comparable("=(timetz, timetz) -> bool"),
     comparable("=(citext, citext) -> bool"),
+    comparable("=(tsvector, tsvector) -> bool"),
+    comparable("=(tsquery, tsquery) -> bool"),
 ];
 
 /// The prefix operator for an operand of this type.

@@ -22,8 +22,6 @@ const MISSING: &[(&str, &str)] = &[
     ("tsmultirange", ""),
     ("tstzmultirange", ""),
     ("datemultirange", ""),
-    ("tsvector", ""),
-    ("tsquery", ""),
 ];
 
 /// The type that `written` names.

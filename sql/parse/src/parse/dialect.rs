@@ -295,6 +295,7 @@ impl Dialect for QuorateDialect {
             Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
             Token::AtSign => (UnaryOperator::PGAbs, Precedence::PgOther),
             Token::PGSquareRoot => (UnaryOperator::PGSquareRoot, Precedence::PgOther),
+            Token::DoubleExclamationMark => (UnaryOperator::PGPrefixFactorial, Precedence::PgOther),
             Token::PGCubeRoot => (UnaryOperator::PGCubeRoot, Precedence::PgOther),
             _ => return None,
         };

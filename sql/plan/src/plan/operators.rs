@@ -133,7 +133,7 @@ impl Binder<'_> {
     /// # Errors
     /// 42883, 42725, and what reading a literal reports.
     pub fn binary(&mut self, op: BinaryOp, left: Typed, right: Typed) -> Result<Typed, Error> {
-        let function = match resolve_binary(op, &left.ty, &right.ty) {
+        let function = match self.installed_operator(op, &left.ty, &right.ty) {
             Err(_) if is_built_json(&left) || is_built_json(&right) => {
                 let (left, right) = (self.built_json_as_text(left)?, self.built_json_as_text(right)?);
                 return self.binary(op, left, right);
@@ -229,6 +229,7 @@ impl Binder<'_> {
             UnaryOperator::BitwiseNot => UnaryOp::BitNot,
             UnaryOperator::PGAbs => UnaryOp::Abs,
             UnaryOperator::PGSquareRoot => UnaryOp::SquareRoot,
+            UnaryOperator::PGPrefixFactorial => return self.call_over("tsquery_not", &[operand]),
             UnaryOperator::PGCubeRoot => return self.call_over("cbrt", &[operand]),
             other => return Err(Error::unsupported(format_args!("the operator {other}"), "")),
         };
@@ -318,7 +319,7 @@ impl Binder<'_> {
 
     /// The comparison `operand op value`, the operand to be given at evaluation.
     fn comparison(&mut self, op: BinaryOp, operand: &Typed, value: Typed) -> Result<Comparison, Error> {
-        let function = resolve_binary(op, &operand.ty, &value.ty)?;
+        let function = self.installed_operator(op, &operand.ty, &value.ty)?;
         let value = self.coerce(value, &function.right, CastContext::Implicit)?;
         let cast = resolve_cast(&operand.ty, &function.left, CastContext::Implicit)?;
         Ok(Comparison { op: function, cast: (!cast.is_identity()).then_some(cast), value })
@@ -569,7 +570,7 @@ impl Binder<'_> {
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "op ANY/ALL (array) requires array on right side"));
             }
         };
-        let function = resolve_binary(op, &operand.ty, &element)?;
+        let function = self.installed_operator(op, &operand.ty, &element)?;
         if !matches!(function.result, Type::Bool) {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,

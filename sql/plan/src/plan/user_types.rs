@@ -9,7 +9,7 @@ use super::triggers::trigger_level;
 use crate::cast::CastContext;
 use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
 use crate::error::{Error, SqlState};
-use crate::functions::{Procedure, overloads};
+use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
 use crate::parse::ddl::Indexed;
 use crate::parse::qualified::check_parts;
 use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
@@ -140,6 +140,20 @@ impl<'a> Binder<'a> {
     /// Whether a built-in exists in this database.
     pub(super) fn is_installed(&self, procedure: &Procedure) -> bool {
         procedure.extension().is_none_or(|name| self.catalog.extension(name).is_some())
+    }
+
+    /// Resolves an operator, unless it belongs to `pg_trgm` and that is not installed.
+    pub(super) fn installed_operator(&mut self, op: BinaryOp, left: &Type, right: &Type) -> Result<BinaryFn, Error> {
+        let function = resolve_binary(op, left, right)?;
+        if trigram::provides(&function) && !self.binds_stored_text {
+            let extension = self.catalog.extension(trigram::PG_TRGM).ok_or_else(|| {
+                let call = format!("{} {} {}", left.plain_name(), op.symbol(), right.plain_name());
+                Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {call}"))
+                    .with_hint("Run CREATE EXTENSION pg_trgm to compare texts with this operator.")
+            })?;
+            self.rely_on_rows(Some(extension.id));
+        }
+        Ok(function)
     }
 
     /// An expression as the session wrote it, with its types and functions named as stored text names them.

@@ -9,6 +9,7 @@ mod json;
 mod numeric;
 mod records;
 mod scalars;
+mod text_search;
 
 use std::hash::{BuildHasher, RandomState};
 
