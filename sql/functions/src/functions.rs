@@ -10,6 +10,7 @@
 pub mod aggregate;
 pub mod cast;
 pub mod logic;
+pub mod trigram;
 
 mod arithmetic;
 mod arrays;

@@ -38,4 +38,5 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::ranges::DEFINITIONS,
     super::reg::DEFINITIONS,
     super::timetz::DEFINITIONS,
+    super::trigram::DEFINITIONS,
 ];
