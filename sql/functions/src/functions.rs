@@ -26,6 +26,7 @@ mod definitions;
 mod enums;
 mod extensions;
 mod hashes;
+mod hstore;
 mod json;
 mod jsonpath;
 mod math;

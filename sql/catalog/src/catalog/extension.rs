@@ -19,12 +19,18 @@ pub struct AvailableExtension {
 pub const PLPGSQL: &str = "plpgsql";
 
 /// All extensions that can be installed.
-pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 5] = [
+pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 6] = [
     AvailableExtension {
         name: "citext",
         version: "1.6",
         comment: "data type for case-insensitive character strings",
         functions: &["citext"],
+    },
+    AvailableExtension {
+        name: "hstore",
+        version: "1.8",
+        comment: "data type for storing sets of (key, value) pairs",
+        functions: &["hstore"],
     },
     AvailableExtension {
         name: "pg_trgm",

@@ -31,6 +31,7 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::bits::DEFINITIONS,
     super::enums::DEFINITIONS,
     super::extensions::DEFINITIONS,
+    super::hstore::DEFINITIONS,
     super::json::DEFINITIONS,
     super::jsonpath::DEFINITIONS,
     super::network::DEFINITIONS,

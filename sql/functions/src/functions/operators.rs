@@ -67,6 +67,7 @@ pub(super) const COMPARISONS: &[Definition] = &[
     comparable("=(tid, tid) -> bool"),
     comparable("=(timetz, timetz) -> bool"),
     comparable("=(citext, citext) -> bool"),
+    comparable("=(hstore, hstore) -> bool"),
     comparable("=(tsvector, tsvector) -> bool"),
     comparable("=(tsquery, tsquery) -> bool"),
 ];
@@ -125,7 +126,10 @@ fn find_operator(symbol: &str, left: &Type, right: &Type) -> Result<(&'static Pr
     }
     let operands =
         if assumed[0].is_record() && assumed[1].is_record() && symbol == "=" { assumed } else { [left, right] };
-    let found = registry::find(symbol, Call::positional(&operands.map(Type::clone)), |_| true)?;
+    let operands = operands.map(Type::clone);
+    // An extension's operator must not make a core one ambiguous, as hstore's `?` would `'{"a": 1}' ? 'a'`.
+    let found = registry::find(symbol, Call::positional(&operands), |_| true)
+        .or_else(|_| registry::find(symbol, Call::positional(&operands), |found| found.extension().is_none()))?;
     let [left, right] = <[Type; 2]>::try_from(found.arguments).map_err(|_| NoMatch::Undefined)?;
     Ok((found.procedure, [left, right, found.result]))
 }

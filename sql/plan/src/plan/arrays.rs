@@ -12,7 +12,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, Body, FunctionSig, subscript_function};
 use crate::parse::long_list;
-use crate::types::Type;
+use crate::types::{Extended, Type};
 use crate::value::{Array, SliceBounds, Value};
 
 /// The argument that stands for an omitted bound of a slice. NULL has another meaning.
@@ -147,6 +147,12 @@ impl Binder<'_> {
             let (path, _) = self.jsonb_path(written)?;
             let op = BinaryOp::from_symbol("#>").expect("the symbol is short enough");
             return self.binary(op, container, path);
+        }
+        if let (Some(Extended::Hstore), [ast::Subscript::Index { index }]) = (container.ty.extended(), written) {
+            let key = self.expression(index)?;
+            let key = self.coerce(key, &Type::Text, CastContext::Assignment)?;
+            let op = BinaryOp::from_symbol("->").expect("the symbol is short enough");
+            return self.binary(op, container, Typed::new(key, Type::Text));
         }
         let array = self.vector_as_array(container)?;
         let element_type = array.ty.element().ok_or_else(|| not_subscriptable(&array.ty))?.clone();

@@ -3,6 +3,7 @@
 pub mod bits;
 pub mod citext;
 pub mod enums;
+pub mod hstore;
 pub mod json;
 pub mod network;
 pub mod range;
@@ -117,6 +118,7 @@ const CODECS: &[Codecs] = &[
     range::CODECS,
     reg::CODECS,
     citext::CODECS,
+    hstore::CODECS,
     tid::CODECS,
     refcursor::CODECS,
     text_search::CODECS,

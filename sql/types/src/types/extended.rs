@@ -66,6 +66,7 @@ extended_types! {
     DateRange 3912 3913 Range -1 ["daterange"];
     Int8Range 3926 3927 Range -1 ["int8range"];
     Citext 12000 12001 String -1 ["citext"];
+    Hstore 12002 12003 User -1 ["hstore"];
     Tid 27 1010 User 6 ["tid"];
     Refcursor 1790 2201 User -1 ["refcursor"];
     TsVector 3614 3643 User -1 ["tsvector"];
@@ -86,7 +87,7 @@ impl Extended {
 
     /// The extension that must be installed before the type can be named.
     pub fn extension(self) -> Option<&'static str> {
-        (self == Extended::Citext).then_some("citext")
+        matches!(self, Extended::Citext | Extended::Hstore).then(|| self.properties().names[0])
     }
 
     /// Whether SQL can compare, sort and index its values.

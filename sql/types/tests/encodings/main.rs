@@ -5,6 +5,7 @@
 mod arrays;
 mod citext;
 mod enums;
+mod hstore;
 mod json;
 mod numeric;
 mod records;

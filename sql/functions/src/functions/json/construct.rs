@@ -97,6 +97,10 @@ impl<'a> Writer<'a> {
         match value {
             Value::Array(array) => self.array(array, ","),
             Value::Record(record) => self.record(record, ","),
+            _ if extended(value) == Some(Extended::Hstore) => {
+                let object = Json::generated(crate::functions::hstore::json_text(value.datum()?))?;
+                self.scalar(&Value::of(object), &Type::JSON)
+            }
             _ if is_structured(value) => self.value(&value.datum::<Vector>()?.to_array()?, ty),
             _ => self.scalar(value, ty),
         }
