@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::format::Charset;
 use quorate_sql::session::{CommandTag, Execution, Notification, RowStream, Session, TransactionStatus};
 use quorate_sql::types::Type;
 
@@ -122,11 +123,12 @@ impl Conversation {
             }
         };
         // What is open is rolled back before the client hears of its end, so that its next session finds no lock of this one.
+        let charset = self.charset();
         let Conversation { mut io, session, .. } = self;
         session.close().await;
         if let Close::Fatal(error) = close {
             tracing::debug!(code = %error.code, message = %error.message, "session ended");
-            reply::error(&error, Severity::Fatal, &mut io.output);
+            reply::error(&error, Severity::Fatal, charset, &mut io.output);
             let last_words = async {
                 io.flush_at_end().await?;
                 // A client that is still sending what is too long reads nothing yet.
@@ -189,7 +191,7 @@ impl Conversation {
 
     async fn notify(&mut self, notifications: Result<Vec<Notification>, Error>) -> Result<(), Close> {
         for notification in notifications.map_err(Close::Fatal)? {
-            reply::notification(notification, &mut self.io.output);
+            reply::notification(notification, self.charset(), &mut self.io.output);
         }
         // A client that does not read gets no more.
         self.io.flush().await
@@ -259,6 +261,11 @@ impl Conversation {
         Ok(())
     }
 
+    /// `client_encoding`.
+    pub(crate) fn charset(&self) -> Charset {
+        self.session.format_settings().client_encoding
+    }
+
     /// A query begins, or goes on.
     pub(crate) fn begin_query(&mut self) {
         self.has_queried = true;
@@ -281,7 +288,7 @@ impl Conversation {
         // A statement that was cancelled because the session has to end: say that, not that it was cancelled.
         self.member.check()?;
         self.report_notices();
-        reply::error(&error, Severity::Error, &mut self.io.output);
+        reply::error(&error, Severity::Error, self.charset(), &mut self.io.output);
         self.io.flush_wanted = true;
         Ok(false)
     }
@@ -299,7 +306,7 @@ impl Conversation {
                 self.member.set_application_name(&value);
                 self.session.introduce(None);
             }
-            reply::parameter_status(&name, &value, &mut self.io.output);
+            reply::parameter_status(&name, &value, self.charset(), &mut self.io.output);
         }
         reply::ready(status, &mut self.io.output);
         self.io.flush_wanted = true;
@@ -307,7 +314,8 @@ impl Conversation {
     }
 
     async fn simple_query(&mut self, body: &Bytes) -> Result<(), Trouble> {
-        let sql = message::decode_text(body)?;
+        let body = message::in_utf8(body, 1, self.charset())?;
+        let sql = message::decode_text(&body)?;
         let mut script = self.session.script(sql)?;
         loop {
             // Not for all statements at once: one of them may end the transaction that the portals belong to, or take it out of its failure.
@@ -320,7 +328,7 @@ impl Conversation {
             let Some(execution) = self.io.drive(script.next(&mut self.session)).await? else { return Ok(()) };
             match execution {
                 Execution::Rows(mut rows) => {
-                    reply::row_description(rows.columns(), &Formats::Text, &mut self.io.output);
+                    reply::row_description(rows.columns(), &Formats::Text, self.charset(), &mut self.io.output)?;
                     self.send_rows(&mut rows, &Formats::Text, None).await?;
                     self.complete(&rows.tag());
                 }
@@ -392,7 +400,7 @@ impl Conversation {
 
     fn report_notices(&mut self) {
         for notice in self.session.notices() {
-            reply::notice(&notice, &mut self.io.output);
+            reply::notice(&notice, self.charset(), &mut self.io.output);
         }
     }
 }

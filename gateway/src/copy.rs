@@ -20,8 +20,11 @@ impl Conversation {
                 b'd' => self.io.drive(copy.data(&mut self.session, &frame.body)).await?,
                 b'c' => break,
                 b'f' => {
-                    let reason =
-                        message::decode_text(&frame.body).unwrap_or("the client's error message is unreadable");
+                    let body = message::in_utf8(&frame.body, 1, self.charset()).ok();
+                    let reason = body
+                        .as_deref()
+                        .and_then(|body| message::decode_text(body).ok())
+                        .unwrap_or("the client's error message is unreadable");
                     return Err(self.io.drive(copy.fail(&mut self.session, reason)).await.into());
                 }
                 // The protocol wants both ignored here.

@@ -96,7 +96,8 @@ fn missing(name: &str) -> Error {
 
 impl Conversation {
     pub(crate) async fn parse(&mut self, body: &Bytes) -> Result<(), Trouble> {
-        let parse = Parse::decode(body)?;
+        let body = message::in_utf8(body, 2, self.charset())?;
+        let parse = Parse::decode(&body)?;
         let types = parse.type_oids.iter().map(|oid| parameter_type(*oid)).collect::<Result<Vec<_>, Error>>()?;
         let statement = self.io.drive(self.session.prepare(parse.sql, &types)).await?;
         self.session.store_statement(parse.name, statement)?;
@@ -105,7 +106,8 @@ impl Conversation {
     }
 
     pub(crate) fn bind(&mut self, body: &Bytes) -> Result<(), Trouble> {
-        let mut bind = Bind::decode(body)?;
+        let body = message::in_utf8(body, 2, self.charset())?;
+        let mut bind = Bind::decode(&body)?;
         let statement = self.session.statement_to_bind(bind.statement)?;
         let types = statement.parameter_types();
         if bind.parameter_count != types.len() {
@@ -150,25 +152,26 @@ impl Conversation {
     }
 
     pub(crate) fn describe(&mut self, body: &Bytes) -> Result<(), Trouble> {
+        let charset = self.charset();
         let output = &mut self.io.output;
-        match Target::decode(body)? {
+        match Target::decode(&message::in_utf8(body, 1, charset)?)? {
             Target::Statement(name) => {
                 let statement = self.session.statement(name)?;
                 reply::parameter_description(statement.parameter_types().iter().map(Type::oid), output);
                 match statement.columns() {
-                    Some(columns) => reply::row_description(columns, &Formats::Text, output),
+                    Some(columns) => reply::row_description(columns, &Formats::Text, charset, output)?,
                     None => reply::no_data(output),
                 }
             }
             Target::Portal(name) => match self.portals.get(name) {
                 Ok(portal) => match portal.statement.columns() {
-                    Some(columns) => reply::row_description(columns, &portal.formats, output),
+                    Some(columns) => reply::row_description(columns, &portal.formats, charset, output)?,
                     None => reply::no_data(output),
                 },
                 // Drivers describe what they have declared.
                 Err(missing) => {
                     let columns = self.session.cursor_columns(name).map_err(|_| missing)?;
-                    reply::row_description(&columns, &Formats::Text, output);
+                    reply::row_description(&columns, &Formats::Text, charset, output)?;
                 }
             },
         }
@@ -176,7 +179,8 @@ impl Conversation {
     }
 
     pub(crate) async fn execute(&mut self, body: &Bytes) -> Result<(), Trouble> {
-        let (name, limit) = message::decode_execute(body)?;
+        let body = message::in_utf8(body, 1, self.charset())?;
+        let (name, limit) = message::decode_execute(&body)?;
         let began = matches!(self.portals.get(name)?.state, PortalState::Rows(_) | PortalState::Exhausted(_));
         if began && self.session.status() == TransactionStatus::Failed {
             // With a savepoint the transaction is still there; nothing is to be seen of it until the block has gone back.
@@ -283,7 +287,7 @@ impl Conversation {
     }
 
     pub(crate) fn close(&mut self, body: &Bytes) -> Result<(), Trouble> {
-        match Target::decode(body)? {
+        match Target::decode(&message::in_utf8(body, 1, self.charset())?)? {
             Target::Statement(name) => self.session.close_statement(name),
             Target::Portal(name) => self.portals.close(name),
         }

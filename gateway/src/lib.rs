@@ -26,6 +26,7 @@ use futures::future::BoxFuture;
 use quorate_sql::catalog::Roles;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::relational::Engine;
+use quorate_sql::format::Charset;
 use quorate_sql::session::{Environment, Session, Timer};
 use quorate_sql::storage::Database;
 use quorate_tls::Credentials;
@@ -397,7 +398,7 @@ impl Gateway {
         tracing::debug!(code = %error.code, "connection refused");
         self.metrics.note_refusal(error.code);
         let mut output = BytesMut::new();
-        reply::error(error, Severity::Fatal, &mut output);
+        reply::error(error, Severity::Fatal, Charset::UTF8, &mut output);
         output
     }
 
@@ -442,7 +443,7 @@ impl Gateway {
         }
         reply::authentication_ok(&mut greeting);
         for (name, value) in session.parameter_status() {
-            reply::parameter_status(name, &value, &mut greeting);
+            reply::parameter_status(name, &value, session.format_settings().client_encoding, &mut greeting);
         }
         reply::backend_key(ticket.process_id, ticket.secret, &mut greeting);
         reply::ready(session.status(), &mut greeting);

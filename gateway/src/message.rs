@@ -6,8 +6,11 @@
 //!
 //! A malformed message is 08P01: inside a well-framed message the session can go on, a broken frame ends it.
 
+use std::borrow::Cow;
+
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::format::Charset;
 
 /// Limit of messages that carry no text or data, type byte left aside.
 const SMALL_MESSAGE_BYTES_MAX: usize = 10_000;
@@ -130,6 +133,20 @@ pub fn utf8(bytes: &[u8]) -> Result<&str, Error> {
             SqlState::CHARACTER_NOT_IN_REPERTOIRE,
             format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" ")),
         )
+    })
+}
+
+/// The body of a message with its first `strings` strings converted from the client's encoding to UTF-8.
+#[inline]
+pub fn in_utf8(body: &[u8], strings: usize, charset: Charset) -> Result<Cow<'_, [u8]>, Error> {
+    if !charset.converts() {
+        return Ok(Cow::Borrowed(body));
+    }
+    let length = body.split_inclusive(|byte| *byte == 0).take(strings).map(<[u8]>::len).sum();
+    let (text, rest) = body.split_at(length);
+    Ok(match charset.decode(text)? {
+        Cow::Borrowed(_) => Cow::Borrowed(body),
+        Cow::Owned(text) => Cow::Owned([&text, rest].concat()),
     })
 }
 

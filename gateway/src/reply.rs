@@ -5,13 +5,15 @@
 
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
-use pgwire::messages::copy::{CopyInResponse, CopyOutResponse};
-use pgwire::messages::response::{ErrorResponse, NoticeResponse, NotificationResponse};
-use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
+use pgwire::messages::startup::{Authentication, BackendKeyData, SecretKey};
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::format::Charset;
 use quorate_sql::session::{Column, CommandTag, CopyFormat, NoticeMessage, Notification, TransactionStatus};
 
 use crate::message::Formats;
+
+/// Longer fields of an error or a notice are cut, so that all of them together fit into a message.
+const REPORT_FIELD_BYTES_MAX: usize = 64 << 20;
 
 /// How grave an error is for the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +28,7 @@ pub enum Severity {
 fn put(message: &impl Message, out: &mut BytesMut) {
     let before = out.len();
     if let Err(error) = message.encode(out) {
-        // Only a message beyond pgwire's own limits (30 kB for parameters, 2 GiB for errors).
+        // Only a message beyond pgwire's own limits.
         tracing::error!(%error, "message not sent");
         out.truncate(before);
     }
@@ -97,6 +99,12 @@ fn put_text(text: &str, out: &mut BytesMut) {
     out.put_u8(0);
 }
 
+/// A string of a message that must be sent even if the client's encoding lacks one of its characters.
+fn put_lossy(text: &str, charset: Charset, out: &mut BytesMut) {
+    out.put_slice(&charset.encode_lossy(text.split('\0').next().unwrap_or("").as_bytes()));
+    out.put_u8(0);
+}
+
 /// Steps of [`authentication`].
 pub(crate) const SASL: i32 = 10;
 pub(crate) const SASL_CONTINUE: i32 = 11;
@@ -138,12 +146,23 @@ pub fn complete(tag: &CommandTag, out: &mut BytesMut) {
 }
 
 /// RowDescription.
-pub fn row_description(columns: &[Column], formats: &Formats, out: &mut BytesMut) {
+///
+/// # Errors
+/// 22P05 for a name that the client's encoding cannot represent. Nothing of the message stays in `out`.
+pub fn row_description(
+    columns: &[Column],
+    formats: &Formats,
+    charset: Charset,
+    out: &mut BytesMut,
+) -> Result<(), Error> {
+    let whole = out.len();
     let start = begin(b'T', out);
     // The planner refuses more than 1,600 columns.
     out.put_u16(u16::try_from(columns.len()).unwrap_or(u16::MAX));
     for (at, column) in columns.iter().enumerate() {
+        let name = out.len();
         put_text(&column.name, out);
+        charset.encode_tail(name, out).inspect_err(|_| out.truncate(whole))?;
         // Every append to a `BytesMut` is a function call and a `memcpy`.
         let mut fields = [0; 18];
         fields[..4].copy_from_slice(&column.table_oid.to_be_bytes());
@@ -155,6 +174,7 @@ pub fn row_description(columns: &[Column], formats: &Formats, out: &mut BytesMut
         out.put_slice(&fields);
     }
     end(start, out);
+    Ok(())
 }
 
 /// ParameterDescription.
@@ -176,8 +196,11 @@ pub fn backend_key(process_id: i32, secret: i32, out: &mut BytesMut) {
 }
 
 /// ParameterStatus.
-pub fn parameter_status(name: &str, value: &str, out: &mut BytesMut) {
-    put(&ParameterStatus::new(name.to_string(), value.to_string()), out);
+pub fn parameter_status(name: &str, value: &str, charset: Charset, out: &mut BytesMut) {
+    let start = begin(b'S', out);
+    put_text(name, out);
+    put_lossy(value, charset, out);
+    end(start, out);
 }
 
 /// NegotiateProtocolVersion: this server speaks 3.0 and knows none of the options `unknown`.
@@ -190,12 +213,27 @@ pub fn negotiate_protocol(unknown: &[&str], out: &mut BytesMut) {
 }
 
 /// ErrorResponse.
-pub fn error(error: &Error, severity: Severity, out: &mut BytesMut) {
+pub fn error(error: &Error, severity: Severity, charset: Charset, out: &mut BytesMut) {
     let severity = match severity {
         Severity::Error => "ERROR",
         Severity::Fatal => "FATAL",
     };
-    put(&ErrorResponse::new(report_fields(error, severity)), out);
+    let mut fields = report_fields(error, severity);
+    // As in PostgreSQL, an error that cannot be converted is replaced by the error of its conversion.
+    if let Some(untranslatable) = fields.iter().find_map(|(_, value)| charset.encode(value.as_bytes()).err()) {
+        fields = report_fields(&untranslatable, severity);
+    }
+    put_report(b'E', &fields, charset, out);
+}
+
+fn put_report(kind: u8, fields: &[(u8, String)], charset: Charset, out: &mut BytesMut) {
+    let start = begin(kind, out);
+    for (letter, value) in fields {
+        out.put_u8(*letter);
+        put_lossy(&value[..value.floor_char_boundary(REPORT_FIELD_BYTES_MAX)], charset, out);
+    }
+    out.put_u8(0);
+    end(start, out);
 }
 
 /// The fields of an ErrorResponse or a NoticeResponse.
@@ -227,13 +265,17 @@ fn report_fields(error: &Error, severity: &str) -> Vec<(u8, String)> {
 }
 
 /// NoticeResponse.
-pub fn notice(notice: &NoticeMessage, out: &mut BytesMut) {
-    put(&NoticeResponse::new(report_fields(&notice.fields, notice.severity)), out);
+pub fn notice(notice: &NoticeMessage, charset: Charset, out: &mut BytesMut) {
+    put_report(b'N', &report_fields(&notice.fields, notice.severity), charset, out);
 }
 
 /// NotificationResponse.
-pub fn notification(Notification { process_id, channel, payload }: Notification, out: &mut BytesMut) {
-    put(&NotificationResponse::new(process_id, channel, payload), out);
+pub fn notification(Notification { process_id, channel, payload }: Notification, charset: Charset, out: &mut BytesMut) {
+    let start = begin(b'A', out);
+    out.put_i32(process_id);
+    put_lossy(&channel, charset, out);
+    put_lossy(&payload, charset, out);
+    end(start, out);
 }
 
 /// Zero bytes, which a message may quote from the client's data, would break the protocol's strings.
@@ -244,18 +286,24 @@ fn clean(fields: Vec<(u8, String)>) -> Vec<(u8, String)> {
         .collect()
 }
 
-fn copy_columns(columns: usize) -> Vec<i16> {
-    vec![0; columns]
-}
-
-/// CopyInResponse. Both layouts are text to the protocol.
-pub fn copy_in(_format: CopyFormat, columns: usize, out: &mut BytesMut) {
-    put(&CopyInResponse::new(0, i16::try_from(columns).unwrap_or(i16::MAX), copy_columns(columns)), out);
+/// CopyInResponse.
+pub fn copy_in(format: CopyFormat, columns: usize, out: &mut BytesMut) {
+    copy_response(b'G', format, columns, out);
 }
 
 /// CopyOutResponse.
-pub fn copy_out(_format: CopyFormat, columns: usize, out: &mut BytesMut) {
-    put(&CopyOutResponse::new(0, i16::try_from(columns).unwrap_or(i16::MAX), copy_columns(columns)), out);
+pub fn copy_out(format: CopyFormat, columns: usize, out: &mut BytesMut) {
+    copy_response(b'H', format, columns, out);
+}
+
+fn copy_response(kind: u8, format: CopyFormat, columns: usize, out: &mut BytesMut) {
+    // CSV is text to the protocol.
+    let (code, columns) = (u8::from(format == CopyFormat::Binary), u16::try_from(columns).unwrap_or(u16::MAX));
+    let start = begin(kind, out);
+    out.put_u8(code);
+    out.put_u16(columns);
+    (0..columns).for_each(|_| out.put_u16(code.into()));
+    end(start, out);
 }
 
 /// CopyData.

@@ -28,7 +28,7 @@ pub fn put_row(
         let error = format!("a result row has {} values for {} columns", row.len(), columns.len());
         return Err(Error::internal(error));
     }
-    let whole = out.len();
+    let (whole, charset) = (out.len(), settings.client_encoding);
     let start = reply::begin(b'D', out);
     out.put_u16(u16::try_from(row.len()).unwrap_or(u16::MAX));
     for (at, (value, column)) in row.iter().zip(columns).enumerate() {
@@ -39,12 +39,14 @@ pub fn put_row(
         value.admit_copy().inspect_err(|_| out.truncate(whole))?;
         out.put_i32(0);
         let from = out.len();
-        if !formats.is_binary(at) {
+        let converted = if formats.is_binary(at) {
+            format::encode_binary(value, &column.ty, out)
+                .and_then(|()| charset.encode_binary_tail(&column.ty, from, out))
+        } else {
             format::encode_text(value, &column.ty, settings, out);
-        } else if let Err(error) = format::encode_binary(value, &column.ty, out) {
-            out.truncate(whole);
-            return Err(error);
-        }
+            charset.encode_tail(from, out)
+        };
+        converted.inspect_err(|_| out.truncate(whole))?;
         if out.len() - start > ROW_BYTES_MAX {
             out.truncate(whole);
             let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "a row of the result is larger than 1 GiB");
@@ -59,6 +61,8 @@ pub fn put_row(
 
 /// A parameter's value.
 pub fn decode(bytes: &[u8], ty: &Type, binary: bool, settings: &FormatSettings) -> Result<Value, Error> {
+    let charset = settings.client_encoding;
+    let bytes = &*if binary { charset.decode_in_binary(bytes, ty) } else { charset.decode(bytes) }?;
     if let Some(value) = quorate_sql::session::encoded_parameter(bytes, ty, binary) {
         return value;
     }

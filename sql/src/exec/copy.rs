@@ -1,13 +1,17 @@
 //! COPY: lines to rows and rows to lines.
 
-use bytes::BytesMut;
+mod input;
 
+use bytes::{BufMut, BytesMut};
+
+use self::input::CopyInput;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::Triggers;
 use super::{Run, SelectStream, StatementEnd, evaluate};
-use crate::error::{Error, SqlState};
-use crate::format::copy::{CopyOptions, CopyReader, write_record};
-use crate::format::{decode_text, encode_text};
+use crate::answer::Column;
+use crate::error::Error;
+use crate::format::copy::{CopyOptions, write_record};
+use crate::format::{Charset, FormatSettings, copy_binary, encode_binary, encode_text};
 use crate::parse::ddl::TriggerEvent;
 use crate::plan::expression::Expr;
 use crate::plan::routine_call::Calls as _;
@@ -18,7 +22,7 @@ use crate::value::{Row, Value};
 
 /// COPY FROM under way.
 pub struct CopyInState {
-    reader: CopyReader,
+    input: CopyInput,
     writer: Box<RowWriter>,
     defaults: Vec<Value>,
     /// Columns whose defaults differ from row to row, such as `gen_random_uuid()`.
@@ -52,13 +56,14 @@ impl CopyInState {
         let check = if triggers.is_some() { KeyCheck::Statement } else { KeyCheck::Storage };
         let has_effects = plan.target.has_effects()
             || plan.defaults.iter().any(Expr::has_effects)
+            || plan.filter.as_ref().is_some_and(Expr::has_effects)
             || triggers.as_ref().is_some_and(|triggers| triggers.run_between_rows());
         let mut writer = Box::new(RowWriter::new(plan.target.clone(), check));
         if !has_effects && triggers.as_ref().is_some_and(|triggers| triggers.queue_rows()) {
             writer.check_all_keys();
         }
         Ok(CopyInState {
-            reader: CopyReader::new(plan.options.clone()),
+            input: CopyInput::new(plan, &run.context.format),
             writer,
             defaults: plan.defaults.iter().map(once).collect::<Result<_, _>>()?,
             volatile: plain.into_iter().filter(|column| plan.defaults[*column].is_volatile()).collect(),
@@ -82,7 +87,7 @@ impl CopyInState {
         data: &[u8],
     ) -> Result<(), Error> {
         self.begin(run, transaction).await?;
-        self.reader.push(data);
+        self.input.push(data);
         while let Some(mut row) = self.row(plan, run, false)? {
             self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
             self.since_yield += 1;
@@ -133,6 +138,11 @@ impl CopyInState {
             let default = &plan.defaults[*column..=*column];
             row[*column] = Box::pin(evaluate::values(default, &[], run, transaction)).await?.swap_remove(0);
         }
+        if let Some(filter) = &plan.filter
+            && !Box::pin(evaluate::values(std::slice::from_ref(filter), row, run, transaction)).await?[0].is_true()?
+        {
+            return Ok(());
+        }
         if let Some(triggers) = &self.triggers
             && !Box::pin(triggers.before_row(None, Some(&mut *row), run, transaction)).await?
         {
@@ -155,49 +165,17 @@ impl CopyInState {
 
     /// The next line as a whole row.
     fn row(&mut self, plan: &CopyInPlan, run: &Run, last: bool) -> Result<Option<Vec<Value>>, Error> {
-        let table = &plan.target.table;
-        let record = if last { self.reader.finish() } else { self.reader.next_record() };
-        let row = match record {
-            Ok(None) => return Ok(None),
-            Ok(Some(record)) => {
-                // A lone empty field is an empty line of a table without columns.
-                let given = record.len();
-                if given > plan.columns.len() {
-                    Err((Error::new(SqlState::BAD_COPY_FILE_FORMAT, "extra data after last expected column"), None))
-                } else if given < plan.columns.len() {
-                    let missing = &table.columns[plan.columns[given]].name;
-                    Err((
-                        Error::new(SqlState::BAD_COPY_FILE_FORMAT, format!("missing data for column \"{missing}\"")),
-                        None,
-                    ))
-                } else {
-                    let mut row = self.defaults.clone();
-                    for column in &self.volatile {
-                        row[*column] = plan.defaults[*column].eval(&run.scope(), &[])?;
-                    }
-                    let read = (0..given).try_for_each(|n| {
-                        let column = &table.columns[plan.columns[n]];
-                        row[plan.columns[n]] = match record.get(n) {
-                            None => Value::Null,
-                            Some(text) => {
-                                let value = decode_text(text, &column.ty, &run.context.format);
-                                value.map_err(|error| (error, Some(format!(", column {}: \"{text}\"", column.name))))?
-                            }
-                        };
-                        Ok(())
-                    });
-                    read.map(|()| row)
-                }
-            }
-            Err(error) => Err((error, None)),
+        let Some(mut row) = self.input.next_row(plan, &self.defaults, &run.context.format, last)? else {
+            return Ok(None);
         };
-        row.map(Some).map_err(|(error, field)| {
-            error.with_context(format!("COPY {}, line {}{}", table.name, self.reader.line(), field.unwrap_or_default()))
-        })
+        for column in &self.volatile {
+            row[*column] = plan.defaults[*column].eval(&run.scope(), &[])?;
+        }
+        Ok(Some(row))
     }
 
     fn in_context(&self, plan: &CopyInPlan, error: Error) -> Error {
-        error.with_context(format!("COPY {}, line {}", plan.target.table.name, self.reader.line()))
+        error.with_context(self.input.context(plan))
     }
 }
 
@@ -210,10 +188,36 @@ pub struct CopyLines {
 }
 
 impl CopyLines {
-    /// One line after another, each with its line feed. A line is a row, or the header.
+    /// The contents of one CopyData message after another: a row, the header line, or the binary trailer. The binary
+    /// header shares the first message, as drivers expect.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.data[start..*end])
+    }
+
+    /// Ends a line of text and converts it.
+    fn end_line(&mut self, charset: Charset) -> Result<(), Error> {
+        charset.encode_tail(self.ends.last().copied().unwrap_or(0), &mut self.data)?;
+        self.ends.push(self.data.len());
+        Ok(())
+    }
+
+    fn put_binary_row(&mut self, row: &[Value], columns: &[Column], charset: Charset) -> Result<(), Error> {
+        let out = &mut self.data;
+        out.put_u16(columns.len() as u16);
+        for (value, column) in row.iter().zip(columns) {
+            out.put_i32(-1);
+            if !value.is_null() {
+                value.admit_copy()?;
+                let start = out.len();
+                encode_binary(value, &column.ty, out)?;
+                charset.encode_binary_tail(&column.ty, start, out)?;
+                let length = (out.len() - start) as u32;
+                out[start - 4..start].copy_from_slice(&length.to_be_bytes());
+            }
+        }
+        self.ends.push(out.len());
+        Ok(())
     }
 }
 
@@ -221,6 +225,9 @@ impl CopyLines {
 pub struct CopyOutState {
     stream: SelectStream,
     header_due: bool,
+    /// FORCE_QUOTE for each column.
+    quoted: Vec<bool>,
+    is_finished: bool,
     rows: u64,
 }
 
@@ -230,7 +237,14 @@ impl CopyOutState {
     /// # Errors
     /// As [`SelectStream::new`].
     pub fn new(plan: &SelectPlan, options: &CopyOptions, run: &Run) -> Result<CopyOutState, Error> {
-        Ok(CopyOutState { stream: SelectStream::new(plan, run)?, header_due: options.header, rows: 0 })
+        let is_quoted = |column: &Column| options.force_quote_all || options.force_quote.contains(&column.name);
+        Ok(CopyOutState {
+            stream: SelectStream::new(plan, run)?,
+            header_due: options.header || options.binary,
+            quoted: plan.columns.iter().map(is_quoted).collect(),
+            is_finished: false,
+            rows: 0,
+        })
     }
 
     /// Rows given out so far.
@@ -249,29 +263,65 @@ impl CopyOutState {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<CopyLines>, Error> {
-        let CopyLines { data: mut out, ends: mut line_ends } = CopyLines::default();
-        if std::mem::take(&mut self.header_due) {
-            write_record(plan.columns.iter().map(|column| Some(column.name.as_str())), options, &mut out);
-            line_ends.push(out.len());
+        if self.is_finished {
+            return Ok(None);
         }
-        if let Some(rows) = self.stream.next(plan, run, transaction).await? {
-            let mut text = BytesMut::new();
-            let mut ends: Vec<Option<(usize, usize)>> = Vec::with_capacity(plan.columns.len());
-            for row in rows {
-                text.clear();
-                ends.clear();
-                for (value, column) in row.iter().zip(&*plan.columns) {
-                    value.admit_copy()?;
-                    let start = text.len();
-                    encode_text(value, &column.ty, &run.context.format, &mut text);
-                    ends.push((!value.is_null()).then_some((start, text.len())));
-                }
-                let whole = std::str::from_utf8(&text).map_err(|_| Error::internal("text output is not UTF-8"))?;
-                write_record(ends.iter().map(|field| field.map(|(start, end)| &whole[start..end])), options, &mut out);
-                line_ends.push(out.len());
-                self.rows += 1;
+        let (mut lines, charset) = (CopyLines::default(), options.charset(&run.context.format));
+        let rows = loop {
+            match self.stream.next(plan, run, transaction).await? {
+                Some(rows) if rows.is_empty() => {}
+                rows => break rows,
+            }
+        };
+        if std::mem::take(&mut self.header_due) {
+            if options.binary {
+                lines.data.put_slice(copy_binary::HEADER);
+            } else {
+                let names = plan.columns.iter().map(|column| Some(column.name.as_str()));
+                write_record(names, &[], options, &mut lines.data);
+                lines.end_line(charset)?;
             }
         }
-        Ok((!line_ends.is_empty()).then_some(CopyLines { data: out, ends: line_ends }))
+        self.rows += rows.as_ref().map_or(0, |rows| rows.len() as u64);
+        self.is_finished = rows.is_none();
+        match rows {
+            Some(rows) if options.binary => {
+                rows.iter().try_for_each(|row| lines.put_binary_row(row, &plan.columns, charset))?;
+            }
+            Some(rows) => self.put_text_rows(&rows, &plan.columns, options, &run.context.format, &mut lines)?,
+            None if options.binary => {
+                lines.data.put_slice(copy_binary::TRAILER);
+                lines.ends.push(lines.data.len());
+            }
+            None => {}
+        }
+        Ok((!lines.ends.is_empty()).then_some(lines))
+    }
+
+    fn put_text_rows(
+        &self,
+        rows: &[Row],
+        columns: &[Column],
+        options: &CopyOptions,
+        settings: &FormatSettings,
+        lines: &mut CopyLines,
+    ) -> Result<(), Error> {
+        let mut text = BytesMut::new();
+        let mut ends: Vec<Option<(usize, usize)>> = Vec::with_capacity(columns.len());
+        for row in rows {
+            text.clear();
+            ends.clear();
+            for (value, column) in row.iter().zip(columns) {
+                value.admit_copy()?;
+                let start = text.len();
+                encode_text(value, &column.ty, settings, &mut text);
+                ends.push((!value.is_null()).then_some((start, text.len())));
+            }
+            let whole = std::str::from_utf8(&text).map_err(|_| Error::internal("text output is not UTF-8"))?;
+            let fields = ends.iter().map(|field| field.map(|(start, end)| &whole[start..end]));
+            write_record(fields, &self.quoted, options, &mut lines.data);
+            lines.end_line(options.charset(settings))?;
+        }
+        Ok(())
     }
 }

@@ -44,4 +44,6 @@ pub enum CopyFormat {
     Text,
     /// Comma-separated values.
     Csv,
+    /// Values in their binary formats.
+    Binary,
 }

@@ -266,6 +266,7 @@ impl CopyIn {
     /// The layout of the data.
     pub fn format(&self) -> CopyFormat {
         match &self.run.plan.body {
+            Body::CopyIn(plan) if plan.options.binary => CopyFormat::Binary,
             Body::CopyIn(plan) if plan.options.csv => CopyFormat::Csv,
             _ => CopyFormat::Text,
         }
@@ -337,6 +338,7 @@ impl CopyOut {
     /// The layout of the data.
     pub fn format(&self) -> CopyFormat {
         match &self.run.plan.body {
+            Body::CopyOut(_, options) if options.binary => CopyFormat::Binary,
             Body::CopyOut(_, options) if options.csv => CopyFormat::Csv,
             _ => CopyFormat::Text,
         }

@@ -78,7 +78,7 @@ fn nonsense_is_refused() {
     assert_eq!(code("statement_timeout", "1 week"), Err("22023".to_owned()));
     assert_eq!(code("server_version", "9.6"), Err("55P02".to_owned()));
     assert_eq!(code("extra_float_digits", "4"), Err("22023".to_owned()));
-    assert_eq!(code("client_encoding", "LATIN1"), Err("0A000".to_owned()));
+    assert_eq!(code("client_encoding", "SJIS"), Err("0A000".to_owned()));
     assert_eq!(code("client_encoding", "'utf-8'"), Ok(()));
     assert_eq!(code("lock_timeout", "0"), Ok(()));
     assert_eq!(code("lock_timeout", "soon"), Err("22023".to_owned()));

@@ -11,6 +11,7 @@ use super::Volatility;
 use super::registry::declared_cast;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::format::to_text;
 use crate::types::{Category, Extended, Type};
 use crate::value::{Value, coerce_length};
 
@@ -37,6 +38,8 @@ pub struct Cast {
     pub to: Type,
     explicit: bool,
     identity: bool,
+    /// Dates become text in ISO style, whatever `DateStyle` says.
+    iso_dates: bool,
 }
 
 impl Cast {
@@ -50,6 +53,18 @@ impl Cast {
         self.explicit
     }
 
+    /// The cast for an index or a generated column, whose value must be the same in every session: it writes dates
+    /// in ISO style. PostgreSQL refuses such casts there, but existing tables have them.
+    pub fn with_iso_dates(self) -> Cast {
+        Cast { iso_dates: self.writes_dates(), ..self }
+    }
+
+    /// Whether it turns dates or timestamps without a zone into text.
+    fn writes_dates(&self) -> bool {
+        matches!(self.from.element().unwrap_or(&self.from), Type::Date | Type::Timestamp(_))
+            && self.to.element().unwrap_or(&self.to).category() == Category::String
+    }
+
     /// Whether the result depends on nothing but the value (not on settings, the catalog or the clock).
     pub fn is_immutable(&self) -> bool {
         let element = |ty: &Type| match ty {
@@ -59,6 +74,9 @@ impl Cast {
         let (from, to) = (element(&self.from), element(&self.to));
         if self.identity || from.same_base(&to) {
             return true;
+        }
+        if self.writes_dates() {
+            return self.iso_dates;
         }
         if let Some((.., declaration)) = declared_cast(&from, &to) {
             return declaration.volatility() == Volatility::Immutable;
@@ -90,6 +108,10 @@ impl Cast {
         }
         let converted = if self.from.same_base(&self.to) {
             value
+        } else if self.iso_dates {
+            // The text of an array of dates is also a literal of the array of their texts.
+            let text = Value::text(to_text(&value, &context.format().with_iso_dates()));
+            convert::convert(context, text, &Type::Text, &self.to, self.explicit)?
         } else {
             convert::convert(context, value, &self.from, &self.to, self.explicit)?
         };
@@ -181,7 +203,13 @@ pub fn resolve_cast(from: &Type, to: &Type, context: CastContext) -> Result<Cast
         (Type::Oid | Type::Regclass | Type::Regtype, Type::Oid | Type::Regclass | Type::Regtype) => true,
         _ => false,
     };
-    Ok(Cast { from: from.clone(), to: to.clone(), explicit: context == CastContext::Explicit, identity })
+    Ok(Cast {
+        from: from.clone(),
+        to: to.clone(),
+        explicit: context == CastContext::Explicit,
+        identity,
+        iso_dates: false,
+    })
 }
 
 fn wider(from: &Type, to: &Type) -> bool {

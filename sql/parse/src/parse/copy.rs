@@ -5,8 +5,10 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
 use super::statement::{Statement, TableName};
+use super::strings::text_of;
 use super::{Reader, Stop};
 use crate::error::{Error, SqlState};
+use crate::format::Charset;
 use crate::format::copy::CopyOptions;
 
 /// What COPY reads from or writes to.
@@ -32,6 +34,8 @@ pub struct Copy {
     pub from: bool,
     /// How the data looks.
     pub options: CopyOptions,
+    /// WHERE, with FROM only.
+    pub filter: Option<ast::Expr>,
 }
 
 #[derive(Default)]
@@ -39,17 +43,16 @@ struct Written {
     format: Option<String>,
     delimiter: Option<String>,
     null: Option<String>,
-    header: bool,
     quote: Option<String>,
     escape: Option<String>,
+    /// The options whose defaults do not depend on the format.
+    others: CopyOptions,
 }
 
 impl Reader<'_> {
     /// COPY, its first word already read.
     pub(super) fn copy(&mut self) -> Result<Statement, Stop> {
-        if self.word("BINARY") {
-            return Err(binary());
-        }
+        let mut written = Written { format: self.word("BINARY").then(|| "binary".to_owned()), ..Written::default() };
         let relation = if self.parser.consume_token(&Token::LParen) {
             let query = self.parser.parse_query()?;
             self.parser.expect_token(&Token::RParen)?;
@@ -77,7 +80,9 @@ impl Reader<'_> {
                 quorate sql -c \"COPY ... FROM STDIN\" < FILE.";
             return Err(Error::unsupported("COPY from or to a server-side file", hint).into());
         }
-        let mut written = Written::default();
+        if self.words(&["USING", "DELIMITERS"]) || self.word("DELIMITERS") {
+            written.delimiter = Some(self.text()?);
+        }
         self.word("WITH");
         if self.parser.consume_token(&Token::LParen) {
             loop {
@@ -92,10 +97,12 @@ impl Reader<'_> {
                 self.old_option(&mut written)?;
             }
         }
-        if self.word("WHERE") {
-            return Err(Error::unsupported("COPY ... WHERE", "Filter the data before it is sent.").into());
+        let position = self.position();
+        let filter = if self.word("WHERE") { Some(self.parser.parse_expr()?) } else { None };
+        if filter.is_some() && !from {
+            return Err(located(Error::syntax("WHERE clause not allowed with COPY TO"), position));
         }
-        Ok(Statement::Copy(Box::new(Copy { relation, from, options: written.complete()? })))
+        Ok(Statement::Copy(Box::new(Copy { relation, from, options: written.complete(from)?, filter })))
     }
 
     /// `FORMAT csv` and its kind.
@@ -108,28 +115,55 @@ impl Reader<'_> {
             "freeze" => drop(self.boolean()?),
             "delimiter" => written.delimiter = Some(self.text()?),
             "null" => written.null = Some(self.text()?),
-            "header" => written.header = self.boolean()?,
+            "header" => {
+                let is_match = |text: &str| text.eq_ignore_ascii_case("match");
+                written.others.match_header = self.word("MATCH")
+                    || text_of(&self.parser.peek_token_ref().token).is_some_and(is_match) && self.text().is_ok();
+                let invalid = |_| Error::syntax("header requires a Boolean value or \"match\"");
+                written.others.header = written.others.match_header || self.boolean().map_err(invalid)?;
+            }
             "quote" => written.quote = Some(self.text()?),
             "escape" => written.escape = Some(self.text()?),
-            "encoding" => encoding(&self.text()?)?,
-            "force_quote" | "force_not_null" | "force_null" => return Err(force(&name.to_uppercase())),
-            _ => {
-                let refusal = Error::syntax(format!("option \"{name}\" not recognized"));
-                return Err(position.map_or(refusal.clone(), |position| refusal.at(position)).into());
+            "encoding" => written.others.encoding = Some(self.encoding(position)?),
+            "force_quote" if self.parser.consume_token(&Token::Mul) => written.others.force_quote_all = true,
+            "force_quote" | "force_not_null" | "force_null" if !self.sees_parenthesis() => {
+                let message = format!("argument to option \"{name}\" must be a list of column names");
+                return Err(located(Error::new(SqlState::INVALID_PARAMETER_VALUE, message), position));
             }
+            "force_quote" => written.others.force_quote = self.option_columns()?,
+            "force_not_null" => written.others.force_not_null = self.option_columns()?,
+            "force_null" => written.others.force_null = self.option_columns()?,
+            _ => return Err(located(Error::syntax(format!("option \"{name}\" not recognized")), position)),
         }
         Ok(())
     }
 
+    /// `(a, 'b')`: a column may also be written as a string.
+    fn option_columns(&mut self) -> Result<Vec<String>, Stop> {
+        let column = |reader: &mut Self| match reader.parser.peek_token_ref().token {
+            Token::Word(_) => reader.identifier(),
+            _ => reader.text(),
+        };
+        self.in_parentheses(|reader| reader.list(column))
+    }
+
+    fn encoding(&mut self, position: Option<u32>) -> Result<Charset, Stop> {
+        Charset::named(&self.text()?)?.ok_or_else(|| {
+            let message = "argument to option \"encoding\" must be a valid encoding name";
+            located(Error::new(SqlState::INVALID_PARAMETER_VALUE, message), position)
+        })
+    }
+
     /// `CSV HEADER DELIMITER ';'` and its kind, as PostgreSQL took them before 9.0.
     fn old_option(&mut self, written: &mut Written) -> Result<(), Stop> {
+        let position = self.position();
         if self.word("BINARY") {
-            return Err(binary());
+            written.format = Some("binary".to_owned());
         } else if self.word("FREEZE") {
         } else if self.word("CSV") {
             written.format = Some("csv".to_owned());
         } else if self.word("HEADER") {
-            written.header = true;
+            written.others.header = true;
         } else if self.word("DELIMITER") || self.word("DELIMITERS") {
             self.word("AS");
             written.delimiter = Some(self.text()?);
@@ -143,9 +177,17 @@ impl Reader<'_> {
             self.word("AS");
             written.escape = Some(self.text()?);
         } else if self.word("ENCODING") {
-            encoding(&self.text()?)?;
-        } else if self.word("FORCE") {
-            return Err(force("FORCE"));
+            written.others.encoding = Some(self.encoding(position)?);
+        } else if self.words(&["FORCE", "QUOTE"]) {
+            if self.parser.consume_token(&Token::Mul) {
+                written.others.force_quote_all = true;
+            } else {
+                written.others.force_quote = self.list(Self::identifier)?;
+            }
+        } else if self.words(&["FORCE", "NOT", "NULL"]) {
+            written.others.force_not_null = self.list(Self::identifier)?;
+        } else if self.words(&["FORCE", "NULL"]) {
+            written.others.force_null = self.list(Self::identifier)?;
         } else {
             return self.unexpected();
         }
@@ -153,27 +195,52 @@ impl Reader<'_> {
     }
 }
 
-fn binary() -> Stop {
-    Error::unsupported("COPY in binary format", "Use the text or the CSV format.").into()
-}
-
-fn force(option: &str) -> Stop {
-    Error::unsupported(format_args!("COPY ... {option}"), "Empty strings are quoted, NULLs are not.").into()
-}
-
-fn encoding(name: &str) -> Result<(), Stop> {
-    match name.to_lowercase().replace(['-', '_'], "").as_str() {
-        "utf8" | "unicode" | "sqlascii" => Ok(()),
-        _ => Err(Error::unsupported(format_args!("encoding {name}"), "Use UTF8.").into()),
+fn located(error: Error, position: Option<u32>) -> Stop {
+    match position {
+        Some(position) => error.at(position).into(),
+        None => error.into(),
     }
 }
 
 impl Written {
-    fn complete(self) -> Result<CopyOptions, Stop> {
-        let csv = match self.format.as_deref() {
-            None | Some("text") => false,
-            Some("csv") => true,
-            Some("binary") => return Err(binary()),
+    /// Refuses options that do not apply to the format or the direction.
+    fn check(&self, csv: bool, binary: bool, from: bool) -> Result<(), Error> {
+        let unsupported = |message: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        let others = &self.others;
+        if others.match_header && !from {
+            return unsupported("cannot use \"match\" with HEADER in COPY TO");
+        }
+        for (value, option) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+            if binary && value.is_some() {
+                return Err(Error::syntax(format!("cannot specify {option} in BINARY mode")));
+            }
+        }
+        if binary && others.header {
+            return unsupported("cannot specify HEADER in BINARY mode");
+        }
+        for (is_given, option, fits_direction) in [
+            (self.quote.is_some(), "quote", true),
+            (self.escape.is_some(), "escape", true),
+            (others.force_quote_all || !others.force_quote.is_empty(), "force quote", !from),
+            (!others.force_not_null.is_empty(), "force not null", from),
+            (!others.force_null.is_empty(), "force null", from),
+        ] {
+            if is_given && !csv {
+                return unsupported(&format!("COPY {option} available only in CSV mode"));
+            }
+            if is_given && !fits_direction {
+                let other = if from { "TO" } else { "FROM" };
+                return unsupported(&format!("COPY {option} only available using COPY {other}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn complete(self, from: bool) -> Result<CopyOptions, Stop> {
+        let (csv, binary) = match self.format.as_deref() {
+            None | Some("text") => (false, false),
+            Some("csv") => (true, false),
+            Some("binary") => (false, true),
             Some(other) => {
                 return Err(Error::new(
                     SqlState::INVALID_PARAMETER_VALUE,
@@ -182,23 +249,17 @@ impl Written {
                 .into());
             }
         };
-        let only_csv = [(self.quote.is_some(), "quote"), (self.escape.is_some(), "escape")];
-        if let Some((_, option)) = only_csv.iter().find(|(written, _)| *written && !csv) {
-            return Err(Error::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                format!("COPY {option} available only in CSV mode"),
-            )
-            .into());
-        }
+        self.check(csv, binary, from)?;
         let defaults = if csv { CopyOptions::csv() } else { CopyOptions::text() };
         let quote = one_byte(self.quote, defaults.quote, "quote")?;
         let options = CopyOptions {
             csv,
             delimiter: one_byte(self.delimiter, defaults.delimiter, "delimiter")?,
             null: self.null.unwrap_or(defaults.null),
-            header: self.header,
+            binary,
             quote,
             escape: one_byte(self.escape, quote, "escape")?,
+            ..self.others
         };
         options.check()?;
         Ok(options)

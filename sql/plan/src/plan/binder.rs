@@ -438,9 +438,12 @@ impl<'a> Binder<'a> {
         if ty == *target || matches!(target, Type::Unknown) {
             return Ok(expr);
         }
-        let cast = resolve_cast(&ty, target, context)?;
+        let mut cast = resolve_cast(&ty, target, context)?;
         if cast.is_identity() {
             return Ok(expr);
+        }
+        if matches!(self.level.scope.clause, Clause::Index | Clause::Generation) {
+            cast = cast.with_iso_dates();
         }
         // A constant is converted once. One that does not fit is left for the rows that need it.
         if let (Expr::Constant(value), true) = (&expr, cast.is_immutable())

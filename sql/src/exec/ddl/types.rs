@@ -162,10 +162,12 @@ impl Editor<'_> {
         table.columns[position].domain = *domain;
         table.columns[position].collation = icu_collation(collation.as_deref(), ty)?;
         (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
+        // Under another DateStyle the conversion depends on this session, so it is bound like that of an UPDATE.
+        let is_iso = self.context.format.date_output == crate::format::DateStyle::Iso;
         match self
             .context
             .binder()
-            .over(old, Clause::Generation)
+            .over(old, if is_iso { Clause::Generation } else { Clause::Set })
             .stored_value(&self.context.binder().with_stored_names(&conversion(change)), &table.columns[position])
         {
             Err(error) if using.is_none() => {

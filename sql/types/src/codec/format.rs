@@ -3,10 +3,13 @@
 //! Reading is strict: bytes that PostgreSQL would refuse are refused with its SQLSTATE (22P02, 22P03, 22007, 22008).
 
 pub mod copy;
+pub mod copy_binary;
 
 mod array_binary;
 mod array_text;
 pub(crate) mod binary;
+mod binary_charset;
+mod charset;
 pub(crate) mod date_fields;
 pub(crate) mod date_input;
 pub(crate) mod date_output;
@@ -17,6 +20,7 @@ mod text;
 mod type_name;
 
 pub use binary::{decode_binary, encode_binary};
+pub use charset::Charset;
 pub use date_input::{parse_date, parse_time, parse_timestamp, parse_timestamptz, parse_zone_offset};
 pub use float::{write_float4, write_float8};
 pub use interval_input::{parse_interval, parse_interval_fields};
@@ -32,7 +36,21 @@ pub(crate) use date_output::write_interval;
 use crate::error::{Error, SqlState};
 use crate::value::TimeZone;
 
-/// The order of day and month in input such as `01/02/2003`.
+/// How dates and timestamps are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum DateStyle {
+    /// `1997-12-17 07:37:16-08`
+    #[default]
+    Iso,
+    /// `12/17/1997 07:37:16 PST`
+    Sql,
+    /// `Wed Dec 17 07:37:16 1997 PST`
+    Postgres,
+    /// `17.12.1997 07:37:16 PST`
+    German,
+}
+
+/// The order of day and month in text such as `01/02/2003`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum DateOrder {
     /// Month first
@@ -68,15 +86,19 @@ pub enum ByteaOutput {
     Escape,
 }
 
-/// The settings on which text depends. Dates are written in ISO style only.
+/// The settings on which text depends.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FormatSettings {
     /// `TimeZone`
     pub time_zone: TimeZone,
+    /// The first half of `DateStyle`
+    pub date_output: DateStyle,
     /// The second half of `DateStyle`
     pub date_order: DateOrder,
     /// `IntervalStyle`
     pub interval_style: IntervalStyle,
+    /// `client_encoding`. Only COPY and the gateway convert; all text in between is UTF-8.
+    pub client_encoding: Charset,
     /// `bytea_output`
     pub bytea_output: ByteaOutput,
     /// `extra_float_digits`: above 0 the shortest text that reads back the same; else 15 (or 6) plus so many digits. -15 to 3.
@@ -90,7 +112,9 @@ impl Default for FormatSettings {
     fn default() -> Self {
         Self {
             time_zone: TimeZone::UTC,
+            date_output: DateStyle::default(),
             date_order: DateOrder::default(),
+            client_encoding: Charset::UTF8,
             interval_style: IntervalStyle::default(),
             bytea_output: ByteaOutput::default(),
             extra_float_digits: 1,
@@ -103,30 +127,58 @@ impl FormatSettings {
     /// Sets `DateStyle` from its text (`ISO, DMY`, `iso`, `European`); parts not named stay.
     ///
     /// # Errors
-    /// 22023 for unknown words, 0A000 for output styles other than ISO.
-    pub fn set_date_style(&mut self, style: &str) -> Result<(), Error> {
-        for word in style.split(',').map(|word| word.trim().to_ascii_lowercase()) {
-            match word.as_str() {
-                "iso" | "default" => {}
-                "mdy" | "us" | "noneuro" | "noneuropean" => self.date_order = DateOrder::Mdy,
-                "dmy" | "euro" | "european" => self.date_order = DateOrder::Dmy,
-                "ymd" => self.date_order = DateOrder::Ymd,
-                "sql" | "postgres" | "german" => {
-                    return Err(Error::unsupported(format!("DateStyle \"{word}\""), "Dates are written in ISO style."));
+    /// 22023 for unknown words, and for two different styles or orders.
+    pub fn set_date_style(&mut self, text: &str) -> Result<(), Error> {
+        fn conflicts<T: PartialEq + Copy>(chosen: &mut Option<T>, new: T) -> bool {
+            chosen.replace(new).is_some_and(|old| old != new)
+        }
+        let invalid = |detail: &str| invalid_setting("DateStyle", text).with_detail(detail);
+        let (mut style, mut order) = (None, None);
+        let mut unnamed = (self.date_output, self.date_order);
+        for word in text.split(',').filter(|_| !text.trim().is_empty()) {
+            let word = word.trim().trim_matches('"').to_ascii_lowercase();
+            let is_conflict = match word.as_str() {
+                "iso" => conflicts(&mut style, DateStyle::Iso),
+                "sql" => conflicts(&mut style, DateStyle::Sql),
+                "german" => {
+                    unnamed.1 = DateOrder::Dmy;
+                    conflicts(&mut style, DateStyle::German)
                 }
-                _ => return Err(invalid_setting("DateStyle", style)),
+                "default" => {
+                    unnamed = Default::default();
+                    false
+                }
+                "ymd" => conflicts(&mut order, DateOrder::Ymd),
+                "" => return Err(invalid("List syntax is invalid.")),
+                word if word.starts_with("postgres") => conflicts(&mut style, DateStyle::Postgres),
+                word if word == "dmy" || word.starts_with("euro") => conflicts(&mut order, DateOrder::Dmy),
+                word if word == "mdy" || word == "us" || word.starts_with("noneuro") => {
+                    conflicts(&mut order, DateOrder::Mdy)
+                }
+                word => return Err(invalid(&format!("Unrecognized key word: \"{word}\"."))),
+            };
+            if is_conflict {
+                return Err(invalid("Conflicting \"datestyle\" specifications."));
             }
         }
+        (self.date_output, self.date_order) = (style.unwrap_or(unnamed.0), order.unwrap_or(unnamed.1));
         Ok(())
     }
 
     /// `DateStyle` as SHOW prints it.
     pub fn date_style(&self) -> &'static str {
-        match self.date_order {
-            DateOrder::Mdy => "ISO, MDY",
-            DateOrder::Dmy => "ISO, DMY",
-            DateOrder::Ymd => "ISO, YMD",
-        }
+        const NAMES: [[&str; 3]; 4] = [
+            ["ISO, MDY", "ISO, DMY", "ISO, YMD"],
+            ["SQL, MDY", "SQL, DMY", "SQL, YMD"],
+            ["Postgres, MDY", "Postgres, DMY", "Postgres, YMD"],
+            ["German, MDY", "German, DMY", "German, YMD"],
+        ];
+        NAMES[self.date_output as usize][self.date_order as usize]
+    }
+
+    /// The same settings with dates in ISO style, for text that must not depend on `DateStyle`.
+    pub fn with_iso_dates(&self) -> FormatSettings {
+        FormatSettings { date_output: DateStyle::Iso, ..self.clone() }
     }
 
     /// Sets `IntervalStyle` from its text.

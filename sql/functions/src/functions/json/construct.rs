@@ -73,9 +73,10 @@ impl<'a> Writer<'a> {
             Value::Oid(_) => {
                 to_text(&cast(self.context, value.clone(), ty, &Type::Text, CastContext::Explicit)?, settings)
             }
-            Value::Timestamp(_) => to_text(value, settings).replacen(' ', "T", 1),
+            Value::Date(_) => to_text(value, &settings.with_iso_dates()),
+            Value::Timestamp(_) => to_text(value, &settings.with_iso_dates()).replacen(' ', "T", 1),
             Value::TimestampTz(utc) if !is_infinite(*utc) => {
-                let text = to_text(value, settings);
+                let text = to_text(value, &settings.with_iso_dates());
                 let (moment, era) = text.strip_suffix(" BC").map_or((&text[..], ""), |moment| (moment, " BC"));
                 let minutes = if settings.time_zone.offset_at(*utc) % 3600 == 0 { ":00" } else { "" };
                 format!("{}{minutes}{era}", moment.replacen(' ', "T", 1))

@@ -10,15 +10,18 @@ use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
+use super::{Charset, FormatSettings};
 use crate::error::{Error, SqlState};
 
 /// A record longer than this is refused (54000) instead of collected without end, as behind a quote that nobody closes. No row can be
 /// nearly as large.
-const RECORD_BYTES_MAX: usize = 64 << 20;
+pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// How a COPY stream is laid out.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyOptions {
+    /// The binary format, to which no other option applies.
+    pub binary: bool,
     /// CSV instead of text.
     pub csv: bool,
     /// Between fields: tab in text, comma in CSV.
@@ -31,25 +34,43 @@ pub struct CopyOptions {
     pub quote: u8,
     /// CSV: before a quote within quotes.
     pub escape: u8,
+    /// HEADER MATCH: the reader returns the header as a record, for the caller to compare.
+    pub match_header: bool,
+    /// ENCODING.
+    pub encoding: Option<Charset>,
+    /// `FORCE_QUOTE *`.
+    pub force_quote_all: bool,
+    /// CSV output: the columns whose values are always quoted.
+    pub force_quote: Vec<String>,
+    /// CSV input: the columns in which the unquoted NULL string is a value.
+    pub force_not_null: Vec<String>,
+    /// CSV input: the columns in which the quoted NULL string is NULL too.
+    pub force_null: Vec<String>,
 }
 
 impl CopyOptions {
     /// The text format.
     pub fn text() -> Self {
-        Self { csv: false, delimiter: b'\t', null: "\\N".to_owned(), header: false, quote: b'"', escape: b'"' }
+        Self { delimiter: b'\t', null: "\\N".to_owned(), quote: b'"', escape: b'"', ..Self::default() }
     }
 
     /// CSV.
     pub fn csv() -> Self {
-        Self { csv: true, delimiter: b',', null: String::new(), header: false, quote: b'"', escape: b'"' }
+        Self { csv: true, delimiter: b',', null: String::new(), ..Self::text() }
+    }
+
+    /// The encoding of the stream. As in PostgreSQL, text inside binary values is always in the client's encoding.
+    pub fn charset(&self, settings: &FormatSettings) -> Charset {
+        self.encoding.filter(|_| !self.binary).unwrap_or(settings.client_encoding)
     }
 
     /// Checks that the options go together.
     ///
     /// # Errors
-    /// 22023, as PostgreSQL reports them.
+    /// 22023 or 0A000, as PostgreSQL reports them.
     pub fn check(&self) -> Result<(), Error> {
         let bad = |message: &str| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        let unsupported = |message: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         if matches!(self.delimiter, b'\n' | b'\r') {
             return bad("COPY delimiter cannot be newline or carriage return");
         }
@@ -67,10 +88,10 @@ impl CopyOptions {
             return bad("COPY delimiter and quote must be different");
         }
         if self.null.as_bytes().contains(&self.delimiter) {
-            return bad("COPY delimiter must not appear in the NULL specification");
+            return unsupported("COPY delimiter must not appear in the NULL specification");
         }
         if self.csv && self.null.as_bytes().contains(&self.quote) {
-            return bad("CSV quote character must not appear in the NULL specification");
+            return unsupported("CSV quote character must not appear in the NULL specification");
         }
         Ok(())
     }
@@ -121,6 +142,11 @@ impl<'a> Record<'a> {
         self.fields.is_empty()
     }
 
+    /// Whether it is a single field without text.
+    pub fn is_blank(&self) -> bool {
+        self.fields.len() == 1 && self.text.is_empty()
+    }
+
     /// A field's text; `None` for NULL.
     pub fn get(&self, field: usize) -> Option<&'a str> {
         self.fields[field].as_ref().map(|range| &self.text[range.clone()])
@@ -130,7 +156,7 @@ impl<'a> Record<'a> {
 impl CopyReader {
     /// A reader at the start of a stream.
     pub fn new(options: CopyOptions) -> Self {
-        let skip_header = options.header;
+        let skip_header = options.header && !options.match_header;
         Self {
             options,
             input: Vec::new(),
@@ -162,6 +188,11 @@ impl CopyReader {
     /// The number of the line last given out, from 1: for `COPY t, line 3`.
     pub fn line(&self) -> u64 {
         self.line
+    }
+
+    /// Whether the end marker has been read.
+    pub fn is_finished(&self) -> bool {
+        self.finished
     }
 
     /// Bytes held that are no whole record yet.
@@ -316,7 +347,7 @@ impl CopyReader {
 }
 
 #[cold]
-fn bad_format(message: &str) -> Error {
+pub(super) fn bad_format(message: &str) -> Error {
     Error::new(SqlState::BAD_COPY_FILE_FORMAT, message)
 }
 
@@ -461,8 +492,14 @@ fn split_csv(
     }
 }
 
-/// Appends one record with its line feed. Fields are the text of values, `None` for NULL.
-pub fn write_record<'a>(fields: impl IntoIterator<Item = Option<&'a str>>, options: &CopyOptions, out: &mut BytesMut) {
+/// Appends one record with its line feed. Fields are the text of values, `None` for NULL. In CSV, a field is
+/// always quoted if its entry in `quoted` exists and is true.
+pub fn write_record<'a>(
+    fields: impl IntoIterator<Item = Option<&'a str>>,
+    quoted: &[bool],
+    options: &CopyOptions,
+    out: &mut BytesMut,
+) {
     let start = out.len();
     let mut count = 0;
     for field in fields {
@@ -472,7 +509,7 @@ pub fn write_record<'a>(fields: impl IntoIterator<Item = Option<&'a str>>, optio
         count += 1;
         match field {
             None => out.put_slice(options.null.as_bytes()),
-            Some(text) if options.csv => write_csv_field(text, options, out),
+            Some(text) if options.csv => write_csv_field(text, quoted.get(count - 1) == Some(&true), options, out),
             Some(text) => write_text_field(text, options.delimiter, out),
         }
     }
@@ -508,10 +545,10 @@ fn write_text_field(text: &str, delimiter: u8, out: &mut BytesMut) {
     out.put_slice(&bytes[plain..]);
 }
 
-fn write_csv_field(text: &str, options: &CopyOptions, out: &mut BytesMut) {
+fn write_csv_field(text: &str, is_forced: bool, options: &CopyOptions, out: &mut BytesMut) {
     let bytes = text.as_bytes();
     let special = |byte: &u8| *byte == options.delimiter || *byte == options.quote || matches!(byte, b'\n' | b'\r');
-    if text != options.null && !bytes.iter().any(special) {
+    if !is_forced && text != options.null && !bytes.iter().any(special) {
         out.put_slice(bytes);
         return;
     }
@@ -640,7 +677,7 @@ mod tests {
             let stream = |line_end_of: &dyn Fn(usize) -> usize| {
                 let mut out = BytesMut::new();
                 for (line, record) in records.iter().enumerate() {
-                    write_record(record.iter().map(Option::as_deref), options, &mut out);
+                    write_record(record.iter().map(Option::as_deref), &[], options, &mut out);
                     out.truncate(out.len() - 1);
                     out.put_slice(LINE_ENDS[line_end_of(line) % 3].as_bytes());
                 }
@@ -675,13 +712,13 @@ mod tests {
         ] {
             let mut out = BytesMut::new();
             for record in &records {
-                write_record(record.iter().copied(), &options, &mut out);
+                write_record(record.iter().copied(), &[], &options, &mut out);
             }
             let text = String::from_utf8(out.to_vec()).expect("UTF-8");
             assert_eq!(both(&options, &text), records.iter().map(|r| row(r)).collect::<Vec<_>>());
         }
         let mut out = BytesMut::new();
-        write_record([Some("\\.")], &CopyOptions::csv(), &mut out);
+        write_record([Some("\\.")], &[], &CopyOptions::csv(), &mut out);
         assert_eq!(&out[..], b"\"\\.\"\n");
     }
 

@@ -1,21 +1,43 @@
 //! Dates, times and intervals as text.
 
-use crate::format::IntervalStyle;
+use crate::format::{DateOrder, DateStyle, FormatSettings, IntervalStyle};
 use crate::value::{
-    DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Timed, civil_from_days,
-    split_timestamp,
+    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, Timed,
+    civil_from_days, split_timestamp,
 };
 
-/// `2001-02-03`, ` BC` following where needed.
-pub(super) fn write_date(days: i32, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
+/// From the weekday of 2000-01-01.
+const WEEKDAYS: [&str; 7] = ["Sat", "Sun", "Mon", "Tue", "Wed", "Thu", "Fri"];
+
+/// A date in the session's `DateStyle`.
+pub(super) fn write_date(days: i32, settings: &FormatSettings, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     match days {
         DATE_INFINITY => return out.write_str("infinity"),
         DATE_NEG_INFINITY => return out.write_str("-infinity"),
         _ => {}
     }
     let civil = civil_from_days(days);
-    let year = if civil.year > 0 { civil.year } else { 1 - civil.year };
-    write!(out, "{year:04}-{:02}-{:02}{}", civil.month, civil.day, if civil.year > 0 { "" } else { " BC" })
+    write_numeric_date(&civil, settings, out)?;
+    if civil.year > 0 { Ok(()) } else { out.write_str(" BC") }
+}
+
+/// The year as it is written: there is no year 0 between 1 BC and 1 AD.
+fn year_of_era(civil: &Civil) -> i64 {
+    let year = i64::from(civil.year);
+    if year > 0 { year } else { 1 - year }
+}
+
+fn write_numeric_date(civil: &Civil, settings: &FormatSettings, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+    let (year, month, day) = (year_of_era(civil), civil.month, civil.day);
+    let (first, second) = if settings.date_order == DateOrder::Dmy { (day, month) } else { (month, day) };
+    match settings.date_output {
+        DateStyle::Iso => write!(out, "{year:04}-{month:02}-{day:02}"),
+        DateStyle::Sql => write!(out, "{first:02}/{second:02}/{year:04}"),
+        DateStyle::Postgres => write!(out, "{first:02}-{second:02}-{year:04}"),
+        DateStyle::German => write!(out, "{day:02}.{month:02}.{year:04}"),
+    }
 }
 
 pub(crate) fn write_time(micros: i64, out: &mut impl std::fmt::Write) -> std::fmt::Result {
@@ -38,20 +60,39 @@ fn write_seconds(second: i64, micro: i64, padded: bool, out: &mut impl std::fmt:
     write!(out, ".{}", fraction.trim_end_matches('0'))
 }
 
-pub(super) fn write_timestamp(micros: i64, offset: Option<i32>, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+/// A timestamp in the session's `DateStyle`. With a `zone`, `micros` is in UTC and is written as local time.
+pub(super) fn write_timestamp(
+    micros: i64,
+    zone: Option<&TimeZone>,
+    settings: &FormatSettings,
+    out: &mut impl std::fmt::Write,
+) -> std::fmt::Result {
     match micros {
         TIMESTAMP_INFINITY => return out.write_str("infinity"),
         TIMESTAMP_NEG_INFINITY => return out.write_str("-infinity"),
         _ => {}
     }
-    let local = micros.saturating_add(i64::from(offset.unwrap_or(0)) * 1_000_000);
-    let (days, time) = split_timestamp(local);
+    let offset = zone.map_or(0, |zone| zone.offset_at(micros));
+    let (days, time) = split_timestamp(micros.saturating_add(i64::from(offset) * 1_000_000));
     let civil = civil_from_days(days);
-    let year = if civil.year > 0 { civil.year } else { 1 - civil.year };
-    write!(out, "{year:04}-{:02}-{:02} ", civil.month, civil.day)?;
-    write_time(time, out)?;
-    if let Some(offset) = offset {
-        write_offset(offset, out)?;
+    if settings.date_output == DateStyle::Postgres {
+        let (weekday, month) = (WEEKDAYS[days.rem_euclid(7) as usize], MONTHS[civil.month as usize - 1]);
+        if settings.date_order == DateOrder::Dmy {
+            write!(out, "{weekday} {:02} {month} ", civil.day)?;
+        } else {
+            write!(out, "{weekday} {month} {:02} ", civil.day)?;
+        }
+        write_time(time, out)?;
+        write!(out, " {:04}", year_of_era(&civil))?;
+    } else {
+        write_numeric_date(&civil, settings, out)?;
+        out.write_char(' ')?;
+        write_time(time, out)?;
+    }
+    match zone {
+        Some(_) if settings.date_output == DateStyle::Iso => write_offset(offset, out)?,
+        Some(zone) => write!(out, " {:.10}", zone.abbreviation_at(micros))?,
+        None => {}
     }
     if civil.year > 0 { Ok(()) } else { out.write_str(" BC") }
 }

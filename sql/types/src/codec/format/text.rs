@@ -15,7 +15,7 @@ use crate::format::float::{write_float4, write_float8};
 use crate::format::interval_input::parse_styled;
 use crate::format::{ByteaOutput, FormatSettings, parse_type_name, record};
 use crate::types::Type;
-use crate::value::{Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Value};
+use crate::value::{Numeric, Value};
 
 /// Longest `name`, in bytes.
 const NAME_BYTES: usize = 63;
@@ -42,13 +42,10 @@ pub fn encode_text(value: &Value, ty: &Type, settings: &FormatSettings, out: &mu
             Ok(())
         }
         Value::Bytes(bytes) => write_bytea(bytes, settings.bytea_output, out),
-        Value::Date(days) => write_date(*days, out),
+        Value::Date(days) => write_date(*days, settings, out),
         Value::Time(micros) => write_time(*micros, out),
-        Value::Timestamp(micros) => write_timestamp(*micros, None, out),
-        Value::TimestampTz(micros) => {
-            let offset = if is_finite(*micros) { settings.time_zone.offset_at(*micros) } else { 0 };
-            write_timestamp(*micros, Some(offset), out)
-        }
+        Value::Timestamp(micros) => write_timestamp(*micros, None, settings, out),
+        Value::TimestampTz(micros) => write_timestamp(*micros, Some(&settings.time_zone), settings, out),
         Value::Interval(interval) => write_interval(interval, settings.interval_style, out),
         Value::Uuid(uuid) => write!(out, "{}", uuid.hyphenated()),
         Value::Array(array) => {
@@ -159,10 +156,6 @@ fn clip(text: &str, bytes: usize) -> &str {
 
 fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_ascii_whitespace() || c == '\x0b')
-}
-
-fn is_finite(micros: i64) -> bool {
-    micros != TIMESTAMP_INFINITY && micros != TIMESTAMP_NEG_INFINITY
 }
 
 /// PostgreSQL's rules for booleans: any unambiguous beginning of true, false, yes, no, on, off; 1 and 0.
