@@ -127,8 +127,8 @@ impl BinaryReader {
         }
     }
 
-    /// Checks the end of the stream, after [`BinaryReader::next_row`] gave `false`. As in PostgreSQL, the trailer may be
-    /// missing: some drivers send none.
+    /// Checks the end of the stream, after [`BinaryReader::next_row`] gave `false`. As in PostgreSQL, the trailer may
+    /// be missing: some drivers send none.
     ///
     /// # Errors
     /// 22P04 if the stream ends within the header or a row.
