@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{Error, SqlState};
-use crate::format::FormatSettings;
+use crate::format::{Charset, FormatSettings};
 use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
 
 pub use described::Described;
@@ -591,11 +591,7 @@ impl Values {
                 let lower = value.to_lowercase();
                 (*words.iter().find(|word| **word == lower).ok_or_else(invalid)?).to_owned()
             }
-            // Names of encodings are compared by their letters and digits; some drivers send theirs in quotes.
-            Kind::Encoding => match &*value.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "") {
-                "utf8" | "unicode" => "UTF8".to_owned(),
-                _ => return Err(Error::unsupported(format_args!("client_encoding {value}"), "Use UTF8.")),
-            },
+            Kind::Encoding => Charset::named(value)?.ok_or_else(invalid)?.name().to_owned(),
             Kind::Format => self.set_format(known.name, value)?,
             Kind::Fixed if name == "server_version" || self.get(name).as_deref() != Some(value) => {
                 return Err(Error::new(
@@ -645,6 +641,7 @@ impl Values {
             "lock_timeout" => self.lock_timeout = duration(),
             "default_transaction_isolation" => self.isolation_default = Isolation::of(text),
             "transaction_isolation" => self.isolation = self.texts.contains_key(name).then(|| Isolation::of(text)),
+            "client_encoding" => self.format.client_encoding = Charset::named(text).ok().flatten().unwrap_or_default(),
             "extra_float_digits" => self.format.extra_float_digits = text.parse().unwrap_or(1),
             "default_transaction_read_only" => self.read_only_default = text == "on",
             "transaction_read_only" => self.read_only = Some(text == "on"),

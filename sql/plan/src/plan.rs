@@ -45,6 +45,7 @@ mod assignment;
 mod calls;
 mod choice;
 pub mod collation;
+mod copy;
 mod corrections;
 mod create_as;
 mod definitions;
@@ -95,7 +96,7 @@ use crate::catalog::{Catalog, SearchPath, Sequence, Table};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::Privileges;
-use crate::parse::{Copy, CopyRelation, Parsed, Statement, TableLock};
+use crate::parse::{Parsed, Statement, TableLock};
 use crate::storage::Past;
 use crate::types::Type;
 
@@ -258,7 +259,7 @@ impl Plan {
         }
         let mut body = match statement {
             Statement::Query(query) => Body::Select(binder.top_query(query)?),
-            Statement::Copy(copy) => copy_plan(&mut binder, copy)?,
+            Statement::Copy(copy) => copy::plan(&mut binder, copy)?,
             Statement::SetConstraints { names, .. } => {
                 binder.shows_catalog = !names.is_empty();
                 Body::Utility(parsed.statement.clone())
@@ -357,18 +358,4 @@ pub fn utility_columns(statement: &Statement) -> Option<Arc<[Column]>> {
 fn call_columns(call: &RoutineCall) -> Option<Arc<[Column]>> {
     let columns = call.columns.iter().map(|(name, ty)| Column::plain(name, ty.clone()));
     call.routine.outputs().next().map(|_| columns.collect())
-}
-
-fn copy_plan(binder: &mut Binder<'_>, copy: &Copy) -> Result<Body, Error> {
-    match (&copy.relation, copy.from) {
-        (CopyRelation::Table { name, columns }, true) => {
-            Ok(Body::CopyIn(Box::new(binder.copy_in(name, columns, &copy.options)?)))
-        }
-        (CopyRelation::Table { name, columns }, false) => {
-            Ok(Body::CopyOut(Box::new(binder.copy_table(name, columns)?), copy.options.clone()))
-        }
-        (CopyRelation::Query(query), _) => {
-            Ok(Body::CopyOut(Box::new(binder.utility_query(query)?), copy.options.clone()))
-        }
-    }
 }

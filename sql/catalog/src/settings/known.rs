@@ -67,7 +67,7 @@ pub(super) static KNOWN: &[Known] = &[
     known("backslash_quote", "safe_encoding", Kind::Text, ACCEPTED),
     known("bytea_output", "hex", Kind::Format, "How bytea is printed: hex or escape."),
     known("check_function_bodies", "on", Kind::Bool, "Whether the body of a routine is checked when it is created."),
-    reported("client_encoding", "UTF8", Kind::Encoding, "The client's character set: UTF8."),
+    reported("client_encoding", "UTF8", Kind::Encoding, "The client's character set: UTF8 or a single-byte encoding."),
     known(
         "client_min_messages",
         "notice",

@@ -210,8 +210,8 @@ pub(super) fn to_type(context: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `pg_char_to_encoding(name)`
 pub(super) fn encoding(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    let name = a[0].as_str().unwrap_or("").replace('-', "");
-    Ok(Value::Int32(if name.eq_ignore_ascii_case("utf8") { 6 } else { -1 }))
+    let charset = crate::format::Charset::named(a[0].as_str().unwrap_or("")).ok().flatten();
+    Ok(Value::Int32(charset.map_or(-1, crate::format::Charset::number)))
 }
 
 #[cfg(test)]

@@ -119,7 +119,12 @@ pub(super) fn always_false(_: Context<'_>, _: &[Value]) -> Result<Value> {
 }
 
 pub(super) fn encoding_to_char(_: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(Value::text(if a[0].as_i64() == Some(6) { "UTF8" } else { "" }))
+    Ok(Value::text(a[0].as_i64().and_then(crate::format::Charset::numbered).map_or("", |charset| charset.name())))
+}
+
+/// `pg_client_encoding()`
+pub(super) fn client_encoding(context: Context<'_>, _: &[Value]) -> Result<Value> {
+    Ok(Value::text(context.format().client_encoding.name()))
 }
 
 /// `num_nulls(...)`

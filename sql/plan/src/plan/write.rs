@@ -131,6 +131,8 @@ pub struct CopyInPlan {
     pub defaults: Vec<Expr>,
     /// How lines look.
     pub options: CopyOptions,
+    /// WHERE, over a whole row.
+    pub filter: Option<Expr>,
 }
 
 /// What stands in FROM or USING beside the table that is changed, which comes first.
@@ -632,7 +634,7 @@ impl Binder<'_> {
         self.need_columns(&table, Privileges::INSERT, &columns);
         self.refuse_copy_with_policies(&table)?;
         let defaults = self.defaults(&table, &columns)?;
-        Ok(CopyInPlan { target: self.target(table)?, columns, defaults, options: options.clone() })
+        Ok(CopyInPlan { target: self.target(table)?, columns, defaults, options: options.clone(), filter: None })
     }
 }
 
