@@ -2,7 +2,9 @@
 //!
 //! Any member of a set may be asked, if necessary through a third instance, and responds with the leader that it knows.
 //! A request that changes state goes to one element only, and is not retried once it may have arrived. Until then, the
-//! search for the leader continues.
+//! search for the leader continues. A call that waits for a deposed leader ends as lost once a [`successor`] responds.
+
+mod successor;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +20,15 @@ use quorate_management::model::id_of;
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
+use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{
-    Failure, Operation, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Voucher,
+    Failure, Operation, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Term, Voucher,
     any_ended,
 };
 use quorate_txn::traits::{CallError, LocalReads, Sets};
 use tokio::time::Instant;
 
+use self::successor::SuccessorSearch;
 use super::elements::Elements;
 use super::followers::{self, FollowerUpdate};
 use super::run_to_completion::RunToCompletion;
@@ -40,6 +44,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long one call searches for a leader. The caller then knows that nothing was sent, and may call again.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A call that has waited this long starts to watch for a successor. Faster calls pay only for the timer.
+const WATCH_AFTER: Duration = Duration::from_millis(50);
 
 /// A set counts as unavailable if a majority of its members is unreachable after this long.
 const UNAVAILABLE_AFTER: Duration = Duration::from_millis(700);
@@ -75,6 +82,7 @@ struct Members {
     preferred: Option<InstanceId>,
     /// The instance that last responded as leader.
     leader: Option<InstanceId>,
+    search: Arc<SuccessorSearch>,
     /// One of the instances whose disk is nearly full, by name.
     short_of_room: Option<String>,
     /// All such instances, if management has found that the other copies are enough.
@@ -111,7 +119,11 @@ impl Router {
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
             let (short_of_room, tolerated_full_disks) = (set.short_of_room.clone(), set.tolerated_full_disks.clone());
-            sets.insert(set.id, Members { number, instances, preferred, leader, short_of_room, tolerated_full_disks });
+            let search = sets.get(&set.id).map(|known| known.search.clone()).unwrap_or_default();
+            sets.insert(
+                set.id,
+                Members { number, instances, preferred, leader, search, short_of_room, tolerated_full_disks },
+            );
         }
         self.any_short.store(sets.values().any(|members| members.short_of_room.is_some()), Ordering::Relaxed);
     }
@@ -209,6 +221,51 @@ impl Router {
         }
     }
 
+    /// Stops preferring an instance. A successor that another call has found meanwhile stays.
+    fn forget_leader(&self, set: SetId, former: InstanceId) {
+        let is_noted = self.sets.read().get(&set).is_some_and(|members| members.leader == Some(former));
+        if is_noted && let Some(members) = self.sets.write().get_mut(&set) {
+            members.leader.take_if(|leader| *leader == former);
+        }
+    }
+
+    /// Like [`Router::ask`], but gives the response up as lost when another instance turns out to lead.
+    async fn ask_unless_deposed(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
+        let mut response = std::pin::pin!(self.ask(to, set, request));
+        // This instance's own element is not frozen, and steps down when it hears of a successor.
+        if to == self.own {
+            return response.await;
+        }
+        let sent = Instant::now();
+        if let Ok(response) = tokio::time::timeout_at(sent + WATCH_AFTER, &mut response).await {
+            return response;
+        }
+        tokio::select! {
+            biased;
+            response = response => response,
+            Some(successor) = Box::pin(self.successor_of(to, set, sent)) => {
+                self.note_leader(set, Some(successor));
+                Err(Miss::Lost)
+            }
+        }
+    }
+
+    /// Waits until another member responds as leader. `None` if the set has no other member.
+    async fn successor_of(&self, called: InstanceId, set: SetId, sent: Instant) -> Option<InstanceId> {
+        let (search, members) = self.sets.read().get(&set).map(|set| (set.search.clone(), set.instances.clone()))?;
+        if members == [called] {
+            return None;
+        }
+        Some(search.successor_of(called, sent, &members, |member| self.probe(member, set)).await)
+    }
+
+    /// The term in which a member leads, if it does. A heartbeat that names no gateway changes nothing at its receiver.
+    async fn probe(&self, member: InstanceId, set: SetId) -> Option<Term> {
+        let request = Request::new(Sender::Set(set), Timestamp::ZERO, Operation::Heartbeat);
+        let response = self.ask(member, set, &request).await.ok()?;
+        response.result.ok().and(response.term)
+    }
+
     async fn ask(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
         if to == self.own {
             let element = self.element(set).ok_or(Miss::Elsewhere)?;
@@ -254,9 +311,9 @@ impl Sets for Router {
             let (mut asked, mut named, mut unreachable) = (Vec::new(), None, 0);
             while let Some(to) = named.take().or_else(|| self.candidate(set, &asked)) {
                 let mut hinted = None;
-                match self.ask(to, set, &request).await {
+                match self.ask_unless_deposed(to, set, &request).await {
                     Ok(Response { result: Err(Failure::NotLeader { hint }), .. }) => {
-                        self.note_leader(set, None);
+                        self.forget_leader(set, to);
                         hinted = hint;
                     }
                     Ok(response) => {
@@ -266,7 +323,7 @@ impl Sets for Router {
                     Err(Miss::Elsewhere) => {}
                     Err(Miss::Unreachable) => unreachable += 1,
                     Err(Miss::Lost) => {
-                        self.note_leader(set, None);
+                        self.forget_leader(set, to);
                         return Err(CallError::Lost(set));
                     }
                 }
@@ -426,7 +483,6 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
 
 #[cfg(test)]
 mod tests {
-    use quorate_txn::clock::Timestamp;
     use quorate_txn::protocol::TxnId;
 
     use super::*;

@@ -1,10 +1,13 @@
 //! Changes of leaders can be asked for, and looked up afterwards; what would keep one from happening is found beforehand.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, ensure};
+use futures::future::join_all;
 use quorate_proto::admin::{Failover, FailoverLogReply};
 use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::wait::eventually;
+use quorate_tests::wait::{Stalls, eventually};
 
 /// Waits for the record of a change of the first set's leader.
 async fn recorded(grid: &Grid, from: usize, after_term: u64) -> Failover {
@@ -128,4 +131,48 @@ async fn d10_all_that_is_wrong_in_the_files_of_a_running_grid_is_told_at_once() 
         assert!(ended.out.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {}", ended.out);
     }
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_locks_and_commits_leave_a_frozen_leader_before_their_connection_times_out() {
+    /// Connections to a frozen instance are closed after 3 s. A split vote can take as long, hence several rounds.
+    const LIMIT: Duration = Duration::from_millis(2500);
+    const ROUNDS_MAX: i64 = 5;
+    let mut grid = Grid::start_with(Options { instances: 4, replica_sets: 1, ..Options::default() }).await;
+    let setup =
+        "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT i, 0 FROM generate_series(1, 14) g(i)";
+    grid.session(1).batch(setup).await.unwrap();
+    for round in 1..=ROUNDS_MAX {
+        grid.leaders_spread().await;
+        let leader = grid.leader(1).await;
+        // Two of these gateways hold a follower, and one holds no element.
+        let mut clients = Vec::new();
+        for gateway in (1..=4).filter(|gateway| *gateway != leader) {
+            for sql in [
+                format!("SELECT n FROM t WHERE id = {gateway}"),
+                format!("BEGIN; SELECT n FROM t WHERE id = {} FOR UPDATE; COMMIT", 10 + gateway),
+                format!("UPDATE t SET n = n + 1 WHERE id = {gateway}"),
+                format!("INSERT INTO t VALUES ({}, 1)", 100 * round + gateway as i64),
+            ] {
+                let mut session = grid.session(gateway);
+                session.batch("SELECT n FROM t WHERE id = 1").await.unwrap();
+                clients.push((session, sql));
+            }
+        }
+        grid.instance(leader).signal("STOP");
+        let (stalls, frozen) = (Stalls::watch(), Instant::now());
+        let results = join_all(clients.iter_mut().map(|(session, sql)| session.batch(sql))).await;
+        let was_quick = frozen.elapsed() < LIMIT + stalls.total();
+        grid.instance(leader).signal("CONT");
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+
+        // The old leader now receives its copies of the commits, and must execute none.
+        grid.settled().await;
+        assert_eq!(grid.session(leader).number("SELECT sum(n) FROM t").await.unwrap(), 6 * round);
+        if was_quick {
+            grid.verify().await;
+            return grid.finish().await;
+        }
+    }
+    panic!("in each of {ROUNDS_MAX} rounds, a statement waited for over {LIMIT:?}");
 }
