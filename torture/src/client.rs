@@ -1,5 +1,8 @@
 //! One connection, used so that the outcome of every operation can be told. Nothing is ever sent twice.
 
+mod extended;
+mod parameters;
+
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -58,28 +61,108 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-async fn answer<T>(
-    asked: impl Future<Output = Result<T, tokio_postgres::Error>>,
-    may_commit: bool,
-) -> Result<T, Failure> {
-    let (state, text) = match tokio::time::timeout(PATIENCE, asked).await {
+/// An error of the server, or without a SQLSTATE of the connection.
+struct Error {
+    state: Option<SqlState>,
+    text: String,
+}
+
+impl From<anyhow::Error> for Error {
+    fn from(error: anyhow::Error) -> Error {
+        Error { state: None, text: format!("{error:#}") }
+    }
+}
+
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Error {
+        anyhow::Error::from(error).into()
+    }
+}
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Error {
+        match error.as_db_error() {
+            Some(error) => Error { state: Some(error.code().clone()), text: error.message().to_owned() },
+            None => anyhow::Error::from(error).into(),
+        }
+    }
+}
+
+async fn answer<T>(asked: impl Future<Output = Result<T, impl Into<Error>>>, may_commit: bool) -> Result<T, Failure> {
+    let Error { state, text } = match tokio::time::timeout(PATIENCE, asked).await {
         Ok(Ok(answer)) => return Ok(answer),
-        Ok(Err(error)) => match error.as_db_error() {
-            Some(error) => (Some(error.code().clone()), error.message().to_owned()),
-            None => (None, format!("{:#}", anyhow::Error::from(error))),
-        },
-        Err(_) => (None, format!("no answer in {PATIENCE:?}")),
+        Ok(Err(error)) => error.into(),
+        Err(_) => Error { state: None, text: format!("no answer in {PATIENCE:?}") },
     };
     Err(Failure { outcome: outcome(state.as_ref(), may_commit), state, text })
 }
 
+/// How a client sends its statements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Protocol {
+    /// Simple queries with literals
+    Simple,
+    /// Named prepared statements with parameters, one at a time
+    Prepared,
+    /// Prepared statements, several before one Sync
+    Pipelined,
+}
+
+/// The rows of a result, without their NULL values.
+type TextRows = Vec<Vec<String>>;
+
+/// The rows of a result, each as all the integers in its values.
+pub type Rows = Vec<Vec<i64>>;
+
+enum Session {
+    Simple { client: tokio_postgres::Client, _connection: AbortOnDropHandle<Result<(), tokio_postgres::Error>> },
+    Extended(extended::Connection),
+}
+
+impl Session {
+    async fn open(gateway: &Config, protocol: Protocol) -> Result<Session, Error> {
+        if protocol != Protocol::Simple {
+            return extended::Connection::open(gateway).await.map(Session::Extended);
+        }
+        let (client, connection) = gateway.connect(NoTls).await?;
+        Ok(Session::Simple { client, _connection: AbortOnDropHandle::new(tokio::spawn(connection)) })
+    }
+
+    /// Returns one result for each statement.
+    async fn run(&mut self, statements: &[String]) -> Result<Vec<TextRows>, Error> {
+        let client = match self {
+            Session::Simple { client, .. } => client,
+            Session::Extended(connection) => return connection.run(statements).await,
+        };
+        let values = |message: &SimpleQueryMessage| match message {
+            SimpleQueryMessage::Row(row) => {
+                Some((0..row.len()).filter_map(|column| row.get(column)).map(str::to_owned).collect())
+            }
+            _ => None,
+        };
+        let mut results = Vec::new();
+        for sql in statements {
+            results.push(client.simple_query(sql).await?.iter().filter_map(values).collect());
+        }
+        Ok(results)
+    }
+}
+
+fn integers(rows: &TextRows) -> Result<Rows, Failure> {
+    let number = |word: &str| word.parse().map_err(|_| Failure::absurd(format!("{word:?} is no number")));
+    rows.iter().map(|row| row.iter().flat_map(|value| value.split_whitespace()).map(number).collect()).collect()
+}
+
 /// A session at one gateway.
 pub struct Client {
-    session: tokio_postgres::Client,
-    _connection: AbortOnDropHandle<Result<(), tokio_postgres::Error>>,
+    session: Session,
     in_block: bool,
+    /// A BEGIN that goes out in one pipeline with the next statement.
+    unsent: Option<String>,
     statements: Vec<String>,
     dawdles: bool,
+    /// How it sends its statements.
+    pub protocol: Protocol,
     /// How long it has dawdled so far.
     pub paused: Duration,
     /// For all its choices.
@@ -88,45 +171,52 @@ pub struct Client {
 
 impl Client {
     /// Connects, and asks for a level of isolation. One that `dawdles` pauses between and in its operations.
-    pub async fn connect(gateway: &Config, isolation: &str, dawdles: bool, rng: StdRng) -> Result<Client, Failure> {
-        let (session, connection) = answer(gateway.connect(NoTls), false).await?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        answer(session.batch_execute(&format!("SET default_transaction_isolation = '{isolation}'")), false).await?;
-        Ok(Client {
-            session,
-            _connection,
-            in_block: false,
-            statements: Vec::new(),
-            dawdles,
-            paused: Duration::ZERO,
-            rng,
-        })
+    pub async fn connect(
+        gateway: &Config,
+        isolation: &str,
+        protocol: Protocol,
+        dawdles: bool,
+        rng: StdRng,
+    ) -> Result<Client, Failure> {
+        let mut session = answer(Session::open(gateway, protocol), false).await?;
+        answer(session.run(&[format!("SET default_transaction_isolation = '{isolation}'")]), false).await?;
+        let (statements, paused) = (Vec::new(), Duration::ZERO);
+        Ok(Client { session, in_block: false, unsent: None, statements, dawdles, protocol, paused, rng })
     }
 
     /// Runs a statement whose columns are integers, or texts of integers and blanks. A row is all its integers; NULL adds none.
-    pub async fn rows(&mut self, sql: impl Into<String>) -> Result<Vec<Vec<i64>>, Failure> {
-        let sql = sql.into();
-        let may_write = !sql.starts_with("SELECT");
-        self.query(sql, may_write).await
+    pub async fn rows(&mut self, sql: impl Into<String>) -> Result<Rows, Failure> {
+        Ok(self.batch(vec![sql.into()]).await?.concat())
     }
 
     /// Like [`Client::rows`], for a SELECT that calls a function that writes.
-    pub async fn call(&mut self, sql: String) -> Result<Vec<Vec<i64>>, Failure> {
-        self.query(sql, true).await
+    pub async fn call(&mut self, sql: String) -> Result<Rows, Failure> {
+        Ok(self.send(vec![sql], true).await?.concat())
     }
 
-    async fn query(&mut self, sql: String, may_write: bool) -> Result<Vec<Vec<i64>>, Failure> {
-        let may_commit = !self.in_block && may_write;
-        self.statements.push(sql.clone());
-        let mut rows = Vec::new();
-        for message in answer(self.session.simple_query(&sql), may_commit).await? {
-            if let SimpleQueryMessage::Row(row) = message {
-                let words = (0..row.len()).filter_map(|column| row.get(column)).flat_map(str::split_whitespace);
-                let number = |word: &str| word.parse().map_err(|_| Failure::absurd(format!("{word:?} is no number")));
-                rows.push(words.map(number).collect::<Result<_, _>>()?);
-            }
+    /// Runs statements in one transaction, and returns the rows of each. A pipelining client sends them together, and
+    /// outside a block they are an implicit transaction. Other clients open a block if they need one.
+    pub async fn batch(&mut self, statements: Vec<String>) -> Result<Vec<Rows>, Failure> {
+        let may_write = statements.iter().any(|sql| !sql.starts_with("SELECT"));
+        if self.protocol == Protocol::Pipelined {
+            return self.send(statements, may_write).await;
         }
-        Ok(rows)
+        if statements.len() > 1 && !self.in_block {
+            self.begin(!may_write).await?;
+        }
+        let mut results = Vec::new();
+        for sql in statements {
+            results.extend(self.send(vec![sql], may_write).await?);
+        }
+        Ok(results)
+    }
+
+    async fn send(&mut self, statements: Vec<String>, may_write: bool) -> Result<Vec<Rows>, Failure> {
+        let begins = usize::from(self.unsent.is_some());
+        let statements: Vec<String> = self.unsent.take().into_iter().chain(statements).collect();
+        self.statements.extend_from_slice(&statements);
+        let results = answer(self.session.run(&statements), !self.in_block && may_write).await?;
+        results[begins..].iter().map(integers).collect()
     }
 
     /// The integers of all rows.
@@ -148,10 +238,16 @@ impl Client {
     }
 
     /// Opens a block, which ends with the operation. Of those that will only read, half say so, and so read at a cut.
-    pub async fn begin(&mut self, only_reads: bool) -> Result<(), Failure> {
+    /// Returns whether the block is READ ONLY.
+    pub async fn begin(&mut self, only_reads: bool) -> Result<bool, Failure> {
         self.in_block = true;
         let says_so = only_reads && self.rng.random();
-        self.execute(if says_so { "BEGIN READ ONLY" } else { "BEGIN" }).await
+        let sql = if says_so { "BEGIN READ ONLY" } else { "BEGIN" }.to_owned();
+        match self.protocol {
+            Protocol::Pipelined => self.unsent = Some(sql),
+            Protocol::Simple | Protocol::Prepared => drop(self.send(vec![sql], false).await?),
+        }
+        Ok(says_so)
     }
 
     /// A place at which a client that dawdles may pause. Busy clients all get stuck in the first moment of a fault; it takes one that comes late
@@ -175,8 +271,9 @@ impl Client {
     /// Rolls back what has failed. Whether the session can be used further.
     pub async fn recover(&mut self, failure: &Failure) -> bool {
         let is_alive = outcome(failure.state.as_ref(), true) == Outcome::Refused;
+        self.unsent = None;
         is_alive
             && (!std::mem::take(&mut self.in_block)
-                || answer(self.session.batch_execute("ROLLBACK"), false).await.is_ok())
+                || answer(self.session.run(&["ROLLBACK".to_owned()]), false).await.is_ok())
     }
 }

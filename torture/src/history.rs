@@ -12,6 +12,8 @@ use anyhow::Context as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::check::Model;
+
 /// The monotonic time since it was made.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant);
@@ -108,6 +110,9 @@ pub fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<impl Iterator<It
 pub struct Chronicle {
     /// The command that repeats the run.
     pub command: String,
+    /// The model that the histories are checked against.
+    #[serde(default)]
+    pub model: Model,
     /// Their names, and the bytes of their histories.
     pub workloads: Vec<(String, u64)>,
     /// The names of those that were asked for.

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Parser, ValueEnum as _};
+use quorate_torture::check::Model;
 use quorate_torture::nemesis::Fault;
 use quorate_torture::report::Report;
 use quorate_torture::run;
@@ -22,11 +23,14 @@ enum Command {
     Check {
         /// The output directory of `run`
         directory: PathBuf,
+        /// Check for the promises of this isolation level [default: the model of the run]
+        #[arg(long, value_name = "LEVEL")]
+        model: Option<Model>,
     },
 }
 
 fn faults() -> String {
-    let line = |fault: &Fault| Some(format!("\n  {fault:12} {}", fault.to_possible_value()?.get_help()?));
+    let line = |fault: &Fault| Some(format!("\n  {fault:14} {}", fault.to_possible_value()?.get_help()?));
     format!("Faults:{}", Fault::value_variants().iter().filter_map(line).collect::<String>())
 }
 
@@ -40,18 +44,18 @@ fn main() -> ExitCode {
 fn obey(command: Command) -> anyhow::Result<ExitCode> {
     let options = match command {
         Command::Run(options) => options,
-        Command::Check { directory } => return judge(&directory),
+        Command::Check { directory, model } => return judge(&directory, model),
     };
     // One thread: the processors are for the database.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let directory = runtime.block_on(run::run(&options))?;
-    let judged = runtime.block_on(run::unless_signalled(runtime.spawn_blocking(move || judge(&directory))));
+    let judged = runtime.block_on(run::unless_signalled(runtime.spawn_blocking(move || judge(&directory, None))));
     runtime.shutdown_background();
     judged??
 }
 
-fn judge(directory: &Path) -> anyhow::Result<ExitCode> {
-    let (verdict, page) = (Verdict::of(directory)?, directory.join("report.html"));
+fn judge(directory: &Path, model: Option<Model>) -> anyhow::Result<ExitCode> {
+    let (verdict, page) = (Verdict::of(directory, model)?, directory.join("report.html"));
     std::fs::write(&page, Report(&verdict).to_string()).with_context(|| format!("write {}", page.display()))?;
     // Who stops reading has still the exit code.
     drop(writeln!(std::io::stdout(), "{verdict}\nReport: {}", page.display()));

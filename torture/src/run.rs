@@ -16,7 +16,8 @@ use tokio_postgres::Config;
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::Failure;
+use crate::check::Model;
+use crate::client::{Failure, Protocol};
 use crate::grid::operator::Operator;
 use crate::grid::{self, Grid};
 use crate::history::{Chronicle, Clock};
@@ -49,9 +50,15 @@ pub struct Options {
     /// Random seed for the faults and the clients' operations [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Isolation level of the sessions. Histories are always checked for strict serializability
-    #[arg(long, value_name = "LEVEL", default_value = "serializable", value_parser = ["serializable", "repeatable-read", "read-committed"])]
-    isolation: String,
+    /// Check the histories for the promises of this isolation level
+    #[arg(long, value_name = "LEVEL", default_value = "serializable")]
+    model: Model,
+    /// Isolation level of the sessions [default: the level of --model]
+    #[arg(long, value_name = "LEVEL", value_parser = ["serializable", "repeatable-read", "read-committed"])]
+    isolation: Option<String>,
+    /// Ways to send statements; the clients are spread over them
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "simple,prepared,pipelined")]
+    protocols: Vec<Protocol>,
     /// A new or empty directory for histories, the report and instance data [default: torture-SEED, numbered if it
     /// exists]
     #[arg(long, value_name = "DIR")]
@@ -97,7 +104,7 @@ impl Options {
     }
 
     fn faults(&self) -> anyhow::Result<Vec<Faults>> {
-        let fits = |fault: &Fault| if self.is_old() { !fault.changes_instances() } else { *fault != Fault::Upgrade };
+        let fits = |fault: &Fault| if self.is_old() { !fault.needs_level_2() } else { *fault != Fault::Upgrade };
         if let Some(fault) = self.faults.iter().flat_map(Faults::iter).find(|fault| !fits(fault)) {
             bail!("the fault {fault} works only {} --old-quorate", if self.is_old() { "without" } else { "with" });
         }
@@ -155,7 +162,9 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     let count = gateways.borrow().len();
     let stage = Stage {
         gateways,
-        isolation: options.isolation.replace('-', " "),
+        isolation: options.isolation.as_deref().unwrap_or(options.model.level()).replace('-', " "),
+        model: options.model,
+        protocols: options.protocols.clone(),
         has_indexes: !options.is_old(),
         clients: options.clients.map_or(count.max(9 / kinds.len()).max(3), usize::from),
         seed,
@@ -164,7 +173,7 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     };
     for number in 0..count {
         stage
-            .connect(number, false, &mut StdRng::seed_from_u64(seed))
+            .connect(number, Protocol::Simple, false, &mut StdRng::seed_from_u64(seed))
             .await
             .with_context(|| format!("connect to gateway {}", number + 1))?;
     }
@@ -186,6 +195,7 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     }
     let mut chronicle = Chronicle {
         command: command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()), seed),
+        model: options.model,
         faults: match grid {
             Some(_) => faults.iter().map(Faults::to_string).collect(),
             None => options.fault.iter().step_by(3).cloned().collect(),

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::edn::{self, Edn};
 use crate::history::{self, Chronicle, Episode, Operation, Outcome, Record, seconds};
 use crate::workload::{self, Kind, history_file};
@@ -53,12 +53,13 @@ pub struct Felt {
 }
 
 impl Verdict {
-    /// Judges a run, and writes its histories as EDN beside them.
-    pub fn of(directory: &Path) -> anyhow::Result<Verdict> {
+    /// Judges a run, and writes its histories as EDN beside them. `model` replaces the one that the run recorded.
+    pub fn of(directory: &Path, model: Option<Model>) -> anyhow::Result<Verdict> {
         let file = directory.join(Chronicle::FILE);
         let read = std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         let chronicle = read.with_context(|| format!("name the directory of a finished run: {}", file.display()))?;
         let mut verdict = Verdict { chronicle, workloads: Vec::new(), operations: Vec::new(), errors: BTreeMap::new() };
+        verdict.chronicle.model = model.unwrap_or(verdict.chronicle.model);
         ensure!(!verdict.chronicle.workloads.is_empty(), "{} names no workload", file.display());
         for (name, bytes) in verdict.chronicle.workloads.clone() {
             let kind = workload::ALL
@@ -78,8 +79,12 @@ impl Verdict {
     }
 
     fn judge(&mut self, kind: &Kind, file: &Path) -> anyhow::Result<()> {
-        let mut judged =
-            Judged { name: kind.name, counts: [0; 3], anomalies: (kind.check)(file)?, shown: HashMap::new() };
+        let mut judged = Judged {
+            name: kind.name,
+            counts: [0; 3],
+            anomalies: (kind.check)(file, self.chronicle.model)?,
+            shown: HashMap::new(),
+        };
         let mut edn = Edn::default();
         for (at, record) in history::read::<Record<Value>>(file)?.enumerate() {
             let record = record?;
@@ -195,7 +200,8 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Servers have had a say in these.
         let plain = |text: &str| text.replace(|c: char| c.is_control() && c != '\n', " ");
-        writeln!(f, "{} ({})\n", self.headline(), self.extent())?;
+        writeln!(f, "{} ({})", self.headline(), self.extent())?;
+        writeln!(f, "Model: {}\n", self.chronicle.model)?;
         writeln!(f, "Workload           ok  refused  unknown")?;
         for Judged { name, counts: [ok, refused, unknown], .. } in &self.workloads {
             writeln!(f, "{name:12} {ok:8} {refused:8} {unknown:8}")?;

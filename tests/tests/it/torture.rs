@@ -62,6 +62,28 @@ fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() 
     assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
 }
 
+#[test]
+fn nothing_is_found_at_the_weaker_levels_while_rows_and_management_move() {
+    for (model, faults) in
+        [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]
+    {
+        let workloads = "list-append,rw-register,bank,queue,join";
+        let line =
+            format!("--model {model} --time 2s --fault-time 2s --seed 1 --faults {faults} --workloads {workloads}");
+        let said = run(&line, &[], &[0]);
+        assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+    }
+}
+
+#[test]
+fn reads_that_use_the_snapshots_of_another_level_are_found() {
+    let line = |model, level| {
+        format!("--model {model} --isolation {level} --time 3s --faults none --workloads list-append,rw-register")
+    };
+    hunt(&line("repeatable-read", "read-committed"), &["G-single in list-append", "lost-update in rw-register"]);
+    hunt(&line("read-committed", "repeatable-read"), &["G-monotonic-realtime in list-append"]);
+}
+
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }
@@ -108,8 +130,7 @@ async fn postgresql_shows_what_its_levels_are_known_for() {
         &["G-single in list-append", "lost-update in rw-register", "wrong-total in bank", "duplicate in queue"],
     );
     // Not `schema`: a table that PostgreSQL rewrites looks empty to older snapshots, at every level.
-    let workloads =
-        "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key,audit";
+    let workloads = "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key,audit,join";
     let said =
         hunt(&format!("{} {workloads}", at("repeatable-read")), &["G2-item in list-append", "G2-item in write-skew"]);
     let mut found = said
@@ -117,6 +138,10 @@ async fn postgresql_shows_what_its_levels_are_known_for() {
         .filter_map(|line| line.strip_prefix("Anomalies found: ")?.split(" (").next())
         .flat_map(|names| names.split(", "));
     assert!(found.all(|name| name.starts_with("G2-item")), "{said}");
+
+    for level in ["read-committed", "repeatable-read"] {
+        run(&format!("{} --model {level} {workloads}", at(level)), &[], &[0]);
+    }
 
     let own = ["--fault", "own", "echo struck $VICTIM >&2", "echo healed $VICTIM >&2"];
     let said = run(&format!("{} {workloads} --fault-time 1s", at("serializable")), &own, &[0]);

@@ -5,6 +5,11 @@
 //!
 //! Real time is a chain of extra nodes, one for each acknowledgement: a transaction points to its own, and the last one before its begin points to
 //! it. So there are few edges, and still "ended before the other began" counts as one step.
+//!
+//! The [`Model`] decides how many nodes a transaction has. It is a chain of events that ends with its commit: nothing
+//! else under serializability, its snapshot under snapshot isolation, and each of its statements under read committed.
+//! Edges lead from a commit to the event that saw it, and from an event to the commit that it missed. In every model,
+//! any cycle is an anomaly. Write skew closes none under snapshot isolation, since no rw edge leaves a commit.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -12,7 +17,7 @@ use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, EdgeReference, NodeIndex};
 use petgraph::visit::{EdgeFiltered, EdgeRef as _};
 
-use super::{Anomalies, Anomaly};
+use super::{Anomalies, Anomaly, Model};
 use crate::history::{Operation, acknowledged};
 
 /// Nodes visited in the search for one kind of cycle.
@@ -21,6 +26,8 @@ const VISITS_MAX: usize = 2_000_000;
 /// Why one transaction comes before another, the strongest reason first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dependency {
+    /// Both events belong to one transaction.
+    ProgramOrder,
     /// The other wrote a later version.
     WriteWrite,
     /// The other read what it wrote.
@@ -31,7 +38,7 @@ pub enum Dependency {
     RealTime,
 }
 
-use Dependency::{ReadWrite, RealTime, WriteRead, WriteWrite};
+use Dependency::{ProgramOrder, ReadWrite, RealTime, WriteRead, WriteWrite};
 
 /// A dependency, with the key and the value whose write shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +49,7 @@ const LATER: Edge = Edge(RealTime, 0, 0);
 impl Edge {
     fn reason(self) -> String {
         match self {
+            Edge(ProgramOrder, ..) => "its own earlier statement".to_owned(),
             Edge(WriteWrite, key, value) => format!("ww: it wrote key {key} before the next one wrote {value} there"),
             Edge(WriteRead, key, value) => format!("wr: it wrote {value} to key {key}, which the next one read"),
             Edge(ReadWrite, key, value) => format!("rw: it read key {key} without the {value} that the next one wrote"),
@@ -53,32 +61,65 @@ impl Edge {
 /// The dependencies of a history. Transactions are known by their places in it.
 pub struct Dependencies {
     graph: DiGraph<(), Edge>,
-    transactions: usize,
+    model: Model,
+    /// For each transaction, the node of its first event. One more entry marks the end of the last transaction's.
+    firsts: Vec<usize>,
 }
 
+/// A statement: its transaction's place in the history, and its number within that transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Place(pub usize, pub usize);
+
 impl Dependencies {
-    /// With those of real time.
-    pub fn of<T>(history: &[Operation<T>]) -> Dependencies {
+    /// With those of real time. `sent` gives, for each statement of a transaction, how long after the transaction's
+    /// begin it was sent.
+    pub fn of<T>(history: &[Operation<T>], model: Model, sent: impl Fn(usize) -> Vec<u64>) -> Dependencies {
+        let (mut graph, mut firsts, mut begins) = (DiGraph::new(), vec![0], Vec::new());
+        for (at, operation) in history.iter().enumerate() {
+            let mut offsets = match model {
+                Model::Serializable => Vec::new(),
+                Model::RepeatableRead => vec![0],
+                Model::ReadCommitted => sent(at),
+            };
+            // The commit.
+            offsets.push(0);
+            let events: Vec<NodeIndex> = offsets.iter().map(|_| graph.add_node(())).collect();
+            graph.extend_with_edges(events.windows(2).map(|pair| (pair[0], pair[1], Edge(ProgramOrder, 0, 0))));
+            begins.extend(offsets.iter().map(|offset| operation.begin.saturating_add(*offset)));
+            firsts.push(graph.node_count());
+        }
         let mut ends: Vec<(u64, usize)> = acknowledged(history).map(|(at, _)| (history[at].end, at)).collect();
         ends.sort_unstable();
-        let mut graph = DiGraph::new();
-        let nodes: Vec<NodeIndex> = (0..history.len() + ends.len()).map(|_| graph.add_node(())).collect();
-        let moments = &nodes[history.len()..];
+        let moments: Vec<NodeIndex> = ends.iter().map(|_| graph.add_node(())).collect();
         graph.extend_with_edges(moments.windows(2).map(|pair| (pair[0], pair[1], LATER)));
-        graph.extend_with_edges(ends.iter().zip(moments).map(|((_, at), moment)| (nodes[*at], *moment, LATER)));
-        for (operation, node) in history.iter().zip(&nodes) {
-            if let Some(moment) = moments[..ends.partition_point(|(end, _)| *end < operation.begin)].last() {
-                graph.add_edge(*moment, *node, LATER);
+        for ((_, at), moment) in ends.iter().zip(&moments) {
+            graph.add_edge(NodeIndex::new(firsts[at + 1] - 1), *moment, LATER);
+        }
+        for (event, begin) in begins.into_iter().enumerate() {
+            if let Some(moment) = moments[..ends.partition_point(|(end, _)| *end < begin)].last() {
+                graph.add_edge(*moment, NodeIndex::new(event), LATER);
             }
         }
-        Dependencies { graph, transactions: history.len() }
+        Dependencies { graph, model, firsts }
     }
 
     /// `from` comes before `to`, as the write of `value` to `key` shows. Both are known to have committed.
-    pub fn add(&mut self, from: usize, dependency: Dependency, to: usize, (key, value): (i64, i64)) {
-        if from != to {
+    pub fn add(&mut self, from: Place, dependency: Dependency, to: Place, (key, value): (i64, i64)) {
+        let commit = |Place(at, _)| self.firsts[at + 1] - 1;
+        let event = |Place(at, statement)| match self.model {
+            Model::Serializable | Model::RepeatableRead => self.firsts[at],
+            Model::ReadCommitted => self.firsts[at] + statement,
+        };
+        if from.0 != to.0 {
+            let (from, to) =
+                if dependency == ReadWrite { (event(from), commit(to)) } else { (commit(from), event(to)) };
             self.graph.add_edge(NodeIndex::new(from), NodeIndex::new(to), Edge(dependency, key, value));
         }
+    }
+
+    /// Whether a node belongs to a transaction, and not to the chain of real time.
+    fn is_event(&self, node: usize) -> bool {
+        self.firsts.last().is_some_and(|end| node < *end)
     }
 
     /// Notes the shortest cycle of each kind.
@@ -148,7 +189,7 @@ impl Dependencies {
             *visits += 1;
             for next in self.graph.edges(node).filter(&usable).map(|edge| edge.target()) {
                 came_from.entry(next).or_insert_with(|| {
-                    if next.index() < self.transactions {
+                    if self.is_event(next.index()) {
                         queue.push_back(next)
                     } else {
                         queue.push_front(next)
@@ -158,7 +199,7 @@ impl Dependencies {
             }
         }
         let backwards = std::iter::successors(Some(to), |node| came_from[node]).map(NodeIndex::index);
-        let mut path: Vec<usize> = backwards.filter(|node| *node < self.transactions).collect();
+        let mut path: Vec<usize> = backwards.filter(|node| self.is_event(*node)).collect();
         path.reverse();
         Some(path)
     }
@@ -166,23 +207,25 @@ impl Dependencies {
     fn describe(&self, cycle: Vec<usize>) -> Anomaly {
         let node = |at: usize| NodeIndex::new(cycle[at % cycle.len()]);
         let strongest = |at| self.graph.edges_connecting(node(at), node(at + 1)).map(|edge| *edge.weight()).min();
-        let edges: Vec<Edge> = (0..cycle.len()).map(|at| strongest(at).unwrap_or(LATER)).collect();
+        let transaction = |at: usize| self.firsts.partition_point(|first| *first <= cycle[at]) - 1;
+        let (operations, edges): (Vec<usize>, Vec<Edge>) = (0..cycle.len())
+            .map(|at| (transaction(at), strongest(at).unwrap_or(LATER)))
+            .filter(|(_, edge)| edge.0 != ProgramOrder)
+            .unzip();
         let count = |kind| edges.iter().filter(|edge| edge.0 == kind).count();
         let adjacent =
             edges.iter().zip(edges.iter().cycle().skip(1)).any(|(one, next)| one.0 == ReadWrite && next.0 == ReadWrite);
         let (name, text) = match (count(ReadWrite), count(WriteRead)) {
             (0, 0) => ("G0", "Writes took effect in orders that contradict each other."),
             (0, _) => ("G1c", "Information flowed in a circle."),
+            (1, _) if self.model == Model::ReadCommitted => {
+                ("G-monotonic", "A statement missed the write of a transaction that came before it.")
+            }
             (1, _) => ("G-single", "A transaction missed the write of one that came before it."),
             _ if adjacent => ("G2-item", "Transactions missed each other's writes: write skew."),
             _ => ("G-nonadjacent", "Readers disagree on the order of writes, as in a long fork."),
         };
         let name = format!("{name}{}", if count(RealTime) > 0 { "-realtime" } else { "" });
-        Anomaly {
-            name,
-            text: text.to_owned(),
-            operations: cycle,
-            reasons: edges.into_iter().map(Edge::reason).collect(),
-        }
+        Anomaly { name, text: text.to_owned(), operations, reasons: edges.into_iter().map(Edge::reason).collect() }
     }
 }

@@ -2,10 +2,13 @@
 //! checker that accepts everything proves nothing.
 
 pub mod cycles;
+mod model;
 pub mod register;
 pub mod transactions;
 
-/// Something that no strictly serializable database shows.
+pub use model::Model;
+
+/// Something that the [`Model`] forbids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anomaly {
     /// As in the literature where it has one: `G1a`, `G-single-realtime`.

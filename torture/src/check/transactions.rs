@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Anomalies;
-use super::cycles::Dependencies;
 use super::cycles::Dependency::{ReadWrite, WriteRead, WriteWrite};
+use super::cycles::{Dependencies, Place};
+use super::{Anomalies, Model};
 use crate::history::{Operation, Outcome, acknowledged};
 
 /// What a step does. A history has appends or writes, not both.
@@ -54,35 +54,64 @@ impl Datum {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step(pub Verb, pub i64, pub Datum);
 
+/// One SQL statement of a transaction.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Statement {
+    /// The number of steps that it performed.
+    pub steps: usize,
+    /// Its snapshot was taken no sooner than this many nanoseconds after the transaction's begin.
+    pub after: u64,
+}
+
+/// A transaction as the checker sees it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Transaction<'a> {
+    /// In the order in which they were performed.
+    pub steps: &'a [Step],
+    /// The statements that performed the first steps. Each further step counts as a statement of its own, which can
+    /// only hide anomalies.
+    pub statements: &'a [Statement],
+}
+
+impl Transaction<'_> {
+    fn all_statements(self) -> impl Iterator<Item = Statement> {
+        let recorded: usize = self.statements.iter().map(|statement| statement.steps).sum();
+        self.statements.iter().copied().chain((recorded..self.steps.len()).map(|_| Statement { steps: 1, after: 0 }))
+    }
+}
+
 /// All that was done to one key.
 #[derive(Default)]
 struct Key<'a> {
     /// By value.
-    writers: BTreeMap<i64, usize>,
+    writers: BTreeMap<i64, Place>,
     /// By transaction: the value that it left.
     left: HashMap<usize, i64>,
     /// Who saw what.
-    reads: Vec<(usize, &'a [i64])>,
+    reads: Vec<(Place, &'a [i64])>,
     is_list: bool,
 }
 
 /// Judges a history.
-pub fn check(history: &[Operation<&[Step]>], found: &mut Anomalies) {
+pub fn check(history: &[Operation<Transaction<'_>>], model: Model, found: &mut Anomalies) {
     let mut keys: BTreeMap<i64, Key<'_>> = BTreeMap::new();
     for (at, operation) in history.iter().enumerate() {
-        for Step(verb, key, datum) in operation.what {
+        let statements = operation.what.all_statements().enumerate();
+        let places = statements.flat_map(|(number, statement)| std::iter::repeat_n(Place(at, number), statement.steps));
+        for (Step(verb, key, datum), place) in operation.what.steps.iter().zip(places) {
             let key = keys.entry(*key).or_default();
             key.is_list |= *verb == Verb::Append;
             if let (Verb::Append | Verb::Write, Datum::One(value)) = (verb, datum) {
-                key.writers.insert(*value, at);
+                key.writers.insert(*value, place);
                 key.left.insert(at, *value);
             } else if operation.outcome == Outcome::Ok {
-                key.reads.push((at, datum.values()));
+                key.reads.push((place, datum.values()));
             }
         }
     }
-    acknowledged(history).for_each(|(at, steps)| check_within(at, steps, found));
-    let mut judge = Judge { history, dependencies: Dependencies::of(history), found };
+    acknowledged(history).for_each(|(at, transaction)| check_within(at, transaction.steps, model, found));
+    let sent = |at: usize| history[at].what.all_statements().map(|statement| statement.after).collect();
+    let mut judge = Judge { history, model, dependencies: Dependencies::of(history, model, sent), found };
     for (name, key) in &keys {
         if judge.reads_are_sound(*name, key) {
             if key.is_list { judge.order_list(*name, key) } else { judge.order_register(*name, key) }
@@ -92,7 +121,7 @@ pub fn check(history: &[Operation<&[Step]>], found: &mut Anomalies) {
 }
 
 /// A transaction sees what it has read and written so far, and not what it is still to write.
-fn check_within(at: usize, steps: &[Step], found: &mut Anomalies) {
+fn check_within(at: usize, steps: &[Step], model: Model, found: &mut Anomalies) {
     // By key: how its value ends, and whether that is all of it.
     let mut known: HashMap<i64, (Vec<i64>, bool)> = HashMap::new();
     for (place, Step(verb, key, datum)) in steps.iter().enumerate() {
@@ -111,13 +140,16 @@ fn check_within(at: usize, steps: &[Step], found: &mut Anomalies) {
         }
         match verb {
             Verb::Append => end.extend(values),
+            // Others may change a row until this transaction has written it.
+            Verb::Read if model == Model::ReadCommitted && end.is_empty() => {}
             Verb::Read | Verb::Write => (*end, *whole) = (values.to_vec(), true),
         }
     }
 }
 
 struct Judge<'a> {
-    history: &'a [Operation<&'a [Step]>],
+    history: &'a [Operation<Transaction<'a>>],
+    model: Model,
     dependencies: Dependencies,
     found: &'a mut Anomalies,
 }
@@ -130,12 +162,12 @@ impl Judge<'_> {
                 let writer = key.writers.get(value).copied();
                 let (anomaly, what) = match writer {
                     None => ("garbage", "nobody wrote it"),
-                    Some(writer) if self.history[writer].outcome == Outcome::Refused => {
+                    Some(writer) if self.history[writer.0].outcome == Outcome::Refused => {
                         ("G1a", "its writer was refused")
                     }
                     Some(_) if seen[..place].contains(value) => ("duplicate", "it stood in the list before"),
-                    Some(writer) if place + 1 < seen.len() || writer == reader => continue,
-                    Some(writer) if key.left[&writer] != *value => {
+                    Some(writer) if place + 1 < seen.len() || writer.0 == reader.0 => continue,
+                    Some(writer) if key.left[&writer.0] != *value => {
                         ("G1b", "its writer went on to write another value there")
                     }
                     Some(writer) => {
@@ -146,7 +178,7 @@ impl Judge<'_> {
                 self.found.note(
                     anomaly,
                     format!("{value} was read from key {name}, though {what}."),
-                    writer.into_iter().chain([reader]),
+                    writer.into_iter().chain([reader]).map(|place| place.0),
                 );
                 return false;
             }
@@ -158,11 +190,11 @@ impl Judge<'_> {
         let Some(&(witness, longest)) = key.reads.iter().max_by_key(|(_, seen)| seen.len()) else { return };
         if let Some((reader, seen)) = key.reads.iter().find(|(_, seen)| !longest.starts_with(seen)) {
             let text = format!("Key {name} was read as {seen:?} and as {longest:?}: neither grew from the other.");
-            return self.found.note("incompatible-order", text, [*reader, witness]);
+            return self.found.note("incompatible-order", text, [reader.0, witness.0]);
         }
         // What was acknowledged and never seen comes after all that was.
         let is_unseen =
-            |value: &i64| self.history[key.writers[value]].outcome == Outcome::Ok && !longest.contains(value);
+            |value: &i64| self.history[key.writers[value].0].outcome == Outcome::Ok && !longest.contains(value);
         let unseen: Vec<i64> = key.writers.keys().copied().filter(is_unseen).collect();
         let writes = longest.iter().zip(1..).map(|(value, length)| (key.writers[value], WriteWrite, length));
         let reads = key.reads.iter().map(|(reader, seen)| (*reader, ReadWrite, seen.len()));
@@ -174,35 +206,39 @@ impl Judge<'_> {
     }
 
     fn order_register(&mut self, name: i64, key: &Key<'_>) {
-        let writer_of = |seen: &[i64]| seen.first().map(|value| key.writers[value]);
+        let writer_of = |seen: &[i64]| seen.first().map(|value| key.writers[value].0);
         let external = || {
             key.reads
                 .iter()
                 .map(|(reader, seen)| (*reader, writer_of(seen)))
-                .filter(|(reader, of)| Some(*reader) != *of)
+                .filter(|(reader, of)| Some(reader.0) != *of)
         };
         // Versions are known by their writers here, the empty one by none.
         let mut successors: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
-        for (reader, version) in external().filter(|(reader, _)| key.left.contains_key(reader)) {
+        let last_write = |writer: usize| key.writers[&key.left[&writer]];
+        for (Place(reader, _), version) in external().filter(|(reader, _)| key.left.contains_key(&reader.0)) {
             let known = successors.entry(version).or_default();
-            if let Some(rival) = known.iter().find(|rival| **rival != reader) {
+            if let Some(rival) = known.iter().find(|rival| **rival != reader)
+                && self.model != Model::ReadCommitted
+            {
                 let text = format!("Two transactions read the same version of key {name}, and both replaced it.");
                 self.found.note("lost-update", text, [*rival, reader]);
             }
             known.push(reader);
             if let Some(writer) = version {
-                self.dependencies.add(writer, WriteWrite, reader, (name, key.left[&reader]));
+                self.dependencies.add(last_write(writer), WriteWrite, last_write(reader), (name, key.left[&reader]));
             }
         }
         let seen: HashSet<usize> = external().filter_map(|(_, version)| version).collect();
         let committed = key
             .writers
             .values()
-            .filter(|writer| self.history[**writer].outcome == Outcome::Ok || seen.contains(writer));
-        successors.insert(None, committed.copied().collect());
+            .map(|place| place.0)
+            .filter(|writer| self.history[*writer].outcome == Outcome::Ok || seen.contains(writer));
+        successors.insert(None, committed.collect());
         for (reader, version) in external() {
             for next in successors.get(&version).into_iter().flatten() {
-                self.dependencies.add(reader, ReadWrite, *next, (name, key.left[next]));
+                self.dependencies.add(reader, ReadWrite, last_write(*next), (name, key.left[next]));
             }
         }
     }
@@ -215,15 +251,23 @@ mod tests {
 
     use super::*;
 
-    fn judge(history: &[Operation<Vec<Step>>]) -> Anomalies {
+    type Recorded = Operation<(Vec<Step>, Vec<Statement>)>;
+
+    fn judge(history: &[Recorded], model: Model) -> Anomalies {
         let mut found = Anomalies::default();
-        check(&history.iter().map(|done| done.with(&done.what[..])).collect::<Vec<_>>(), &mut found);
+        let history =
+            history.iter().map(|done| done.with(Transaction { steps: &done.what.0, statements: &done.what.1 }));
+        check(&history.collect::<Vec<_>>(), model, &mut found);
         found
     }
 
     /// `ax1` appends 1 to x, `wx1` writes it, `rx12` reads 1 and 2. `|` stands between transactions that overlap, `;` before those that begin later.
-    /// One with `!` was refused, one with `?` is unknown.
-    fn told(text: &str) -> Anomalies {
+    /// One with `!` was refused, one with `?` is unknown. `+` joins the reads of one statement.
+    fn told(text: &str, model: Model) -> Anomalies {
+        judge(&parse(text), model)
+    }
+
+    fn parse(text: &str) -> Vec<Recorded> {
         let step = |word: &str| {
             let [verb, key, digits @ ..] = word.as_bytes() else { return None };
             let (key, values) =
@@ -238,15 +282,15 @@ mod tests {
             let marked =
                 [('!', Outcome::Refused), ('?', Outcome::Unknown)].into_iter().find(|(mark, _)| text.contains(*mark));
             let outcome = marked.map_or(Outcome::Ok, |(_, outcome)| outcome);
-            Operation { what: text.split(' ').filter_map(step).collect(), begin: 2 * time, end: 2 * time + 1, outcome }
+            let statements = text.split(' ').filter(|word| word.len() > 1);
+            let statements = statements.map(|word| Statement { steps: word.split('+').count(), after: 0 }).collect();
+            let what = (text.split([' ', '+']).filter_map(step).collect(), statements);
+            Operation { what, begin: 2 * time, end: 2 * time + 1, outcome }
         };
-        judge(
-            &text
-                .split(';')
-                .zip(0..)
-                .flat_map(|(some, time)| some.split('|').map(move |one| transaction(one, time)))
-                .collect::<Vec<_>>(),
-        )
+        text.split(';')
+            .zip(0..)
+            .flat_map(|(some, time)| some.split('|').map(move |one| transaction(one, time)))
+            .collect()
     }
 
     #[test]
@@ -277,19 +321,61 @@ mod tests {
             ("ax1 ? ; rx ; rx1", ""),
             ("ax1 ! ; wy1 ? ; rx ry", ""),
         ] {
-            assert_eq!(told(history).names(), names, "{history}");
+            assert_eq!(told(history, Model::Serializable).names(), names, "{history}");
         }
     }
 
     #[test]
+    fn the_weaker_models_allow_their_own_anomalies_and_no_others() {
+        for (history, snapshot_isolation, read_committed) in [
+            ("ax1 ay1 | ax2 ay2 | rx12 | ry21", "G0", "G0"),
+            ("ax1 ! ; rx1", "G1a", "G1a"),
+            ("ax1 ax2 | rx1", "G1b", "G1b"),
+            ("ax1 ry1 | ay1 rx1", "G1c", "G1c"),
+            // Write skew, and the read-only anomaly of Fekete et al.
+            ("rx ay1 | ry ax1", "", ""),
+            ("rx ry ax1 | ry ay1 | rx+ry1", "", ""),
+            // Read skew and a non-repeatable read.
+            ("ax1 ay1 | rx ry1", "G-single", ""),
+            ("ax1 | rx rx1", "internal G-single", ""),
+            // A statement sees part of a transaction, or less than the statement before it.
+            ("ax1 ay1 | rx+ry1", "G-single", "G-monotonic"),
+            ("ax1 ay1 | rx1 ry", "G-single", "G-monotonic"),
+            ("ax1 | rx1 rx", "internal G-single", "G-monotonic"),
+            ("ax1 ay1 | ax2 ry | rx12", "G-single", "G-monotonic"),
+            ("ax1 ; rx", "G-single-realtime", "G-monotonic-realtime"),
+            // A long fork.
+            ("wx1 | wy1 | rx1+ry | rx+ry1", "G-nonadjacent", "G-nonadjacent"),
+            ("wx1 | wy1 | ry rx1 | rx ry1", "G-nonadjacent", ""),
+            // An update is lost between two statements, or within one.
+            ("wx1 ; rx1 wx2 | rx1 wx3", "lost-update", ""),
+            ("rx ax1 | rx ax2 | rx12", "G-single", ""),
+            ("ax1 | ax2 ; rx2", "G-single-realtime", "G-monotonic-realtime"),
+            // A row changes although the transaction has written it.
+            ("ax2 rx2 rx12 | ax1", "internal incompatible-order", "internal incompatible-order"),
+        ] {
+            assert_eq!(told(history, Model::RepeatableRead).names(), snapshot_isolation, "{history}");
+            assert_eq!(told(history, Model::ReadCommitted).names(), read_committed, "{history}");
+        }
+    }
+
+    #[test]
+    fn read_committed_needs_a_new_snapshot_for_each_statement() {
+        let mut history = parse("ax1 | ry rx");
+        (history[1].what.1[1].after, history[1].end) = (5, 9);
+        assert_eq!(judge(&history, Model::RepeatableRead).names(), "");
+        assert_eq!(judge(&history, Model::ReadCommitted).names(), "G-monotonic-realtime");
+    }
+
+    #[test]
     fn the_shortest_cycle_is_shown_however_much_time_lies_in_it() {
-        let Anomalies(found) = told("ax1 ; rx1 ay1 ; ry1 ay2 ; ry12 ; rz ; rx");
+        let Anomalies(found) = told("ax1 ; rx1 ay1 ; ry1 ay2 ; ry12 ; rz ; rx", Model::Serializable);
         assert_eq!(found[0].operations, [0, 5]);
         assert!(found[0].reasons[0].starts_with("real time") && found[0].reasons[1].starts_with("rw"), "{found:?}");
     }
 
     /// Transactions take effect one after the other, each within its own time; one of them may read an old state.
-    fn serial(seed: u64, verb: Verb, stale: bool) -> Vec<Operation<Vec<Step>>> {
+    fn serial(seed: u64, verb: Verb, stale: bool) -> Vec<Recorded> {
         let (mut rng, mut state, mut value) = (StdRng::seed_from_u64(seed), vec![Vec::new(); 4], 0);
         let mut transaction = |time: u64| {
             let is_stale = stale && time == 150;
@@ -316,7 +402,7 @@ mod tests {
             }
             let begin = time - rng.random_range(0..10);
             Operation {
-                what,
+                what: (what, Vec::new()),
                 begin,
                 end: if outcome == Outcome::Ok { time + rng.random_range(0..10) } else { begin },
                 outcome,
@@ -328,8 +414,14 @@ mod tests {
     #[test]
     fn what_a_serial_database_does_is_accepted_and_one_stale_read_is_not() {
         for (seed, verb) in (0..40).zip([Verb::Append, Verb::Write].into_iter().cycle()) {
-            assert_eq!(judge(&serial(seed, verb, false)).names(), "", "seed {seed}");
-            assert!(judge(&serial(seed, verb, true)).names().contains("G-single"), "seed {seed}");
+            for (model, stale) in [
+                (Model::Serializable, "G-single"),
+                (Model::RepeatableRead, "G-single"),
+                (Model::ReadCommitted, "G-monotonic"),
+            ] {
+                assert_eq!(judge(&serial(seed, verb, false), model).names(), "", "seed {seed}");
+                assert!(judge(&serial(seed, verb, true), model).names().contains(stale), "seed {seed}");
+            }
         }
     }
 }

@@ -13,13 +13,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use quorate_proto::admin::GridDisplayReply;
+use quorate_proto::admin::{DbDistributeReply, GridDisplayReply};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio_postgres::Config;
 
-use crate::client::Client;
+use crate::client::{Client, Protocol};
 use disk::Condition;
 use host::Outfit;
 pub use host::{Host, faketime};
@@ -29,6 +29,8 @@ use proxy::Network;
 
 /// The one database.
 pub const DATABASE: &str = "torture";
+/// The first so many hosts manage the grid.
+pub const MANAGERS: usize = 3;
 
 /// What grid is wanted.
 #[derive(Debug, clap::Args)]
@@ -63,6 +65,8 @@ pub struct Grid {
     addresses: Vec<Config>,
     /// Those of the hosts that belong to the grid now.
     gateways: watch::Sender<Vec<Config>>,
+    /// The number of replica sets that the database was created with.
+    replica_sets: usize,
     /// The new and the old `quorate`.
     programs: [PathBuf; 2],
     /// Between the instances. Clients and the operator are not on it.
@@ -91,11 +95,13 @@ impl Grid {
         let mut ports = Ports::reserve();
         let places: Vec<[SocketAddr; 3]> =
             (0..=options.instances).map(|_| [(); 3].map(|()| ([127, 0, 0, 1], ports.take()).into())).collect();
-        let of_managers = |kind: usize| places[..3].iter().map(|place| place[kind].to_string()).collect::<Vec<_>>();
+        let of_managers =
+            |kind: usize| places[..MANAGERS].iter().map(|place| place[kind].to_string()).collect::<Vec<_>>();
         let mut grid = Grid {
             hosts: Vec::new(),
             addresses: Vec::new(),
             gateways: watch::Sender::default(),
+            replica_sets: options.replica_sets.into(),
             programs: [new, old],
             network: Network::new(),
             operator: Operator { program: find(&folder.join("quorate-admin"))?, addresses: of_managers(1).join(",") },
@@ -107,7 +113,7 @@ impl Grid {
                 host = "localhost"
                 single_host = true
                 instance = (format!("instance{number}"))
-                roles = (if number <= 3 { vec!["data", "management"] } else { vec!["data"] })
+                roles = (if number <= MANAGERS { vec!["data", "management"] } else { vec!["data"] })
                 data = (folder.join("data").display().to_string())
                 sql_listen = (sql.to_string())
                 peer_listen = (peer.to_string())
@@ -211,7 +217,7 @@ impl Grid {
         let (operator, gateways) = (self.operator.clone(), self.gateways.borrow().clone());
         self.supervising(patiently(async || {
             for (gateway, number) in gateways.iter().zip(1..) {
-                Client::connect(gateway, "serializable", false, StdRng::seed_from_u64(0))
+                Client::connect(gateway, "serializable", Protocol::Simple, false, StdRng::seed_from_u64(0))
                     .await
                     .with_context(|| format!("instance{number}"))?;
             }
@@ -228,6 +234,27 @@ impl Grid {
     pub async fn balance(&mut self) -> anyhow::Result<()> {
         let operator = self.operator.clone();
         self.supervising(operator.insist("modelApply -wait")).await
+    }
+
+    /// Starts to add `more` replica sets, or to return to the original number. Returns the new number.
+    pub async fn redistribute(&self, more: usize) -> anyhow::Result<usize> {
+        let current = patiently(async || self.operator.status().await).await?.replica_sets.len();
+        let wanted = self.replica_sets + if current == self.replica_sets { more } else { 0 };
+        self.operator.insist(&format!("dbDistribute {DATABASE} -replicaSets {wanted} -apply -nowait")).await?;
+        Ok(wanted)
+    }
+
+    /// Waits until all rows have moved. No fault justifies a rollback.
+    pub async fn finish_redistribution(&mut self) -> anyhow::Result<()> {
+        let (operator, line) = (self.operator.clone(), format!("--json dbDistribute {DATABASE} -list"));
+        let finished = patiently(async || {
+            let reply: DbDistributeReply = serde_json::from_str(&operator.run(&line).await?)?;
+            ensure!(reply.goal == 0, "the redistribution is in progress: {}", reply.state);
+            Ok(reply)
+        });
+        let reply = self.supervising(finished).await?;
+        ensure!(!reply.rolled_back, "the redistribution was rolled back: {}", reply.notes.join(" "));
+        Ok(())
     }
 
     /// Has the spare host join.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use quorate_proto::admin::{DatabaseStatus, DbStatusReply};
+use quorate_proto::admin::{DatabaseStatus, DbStatusReply, MgmtStatusReply};
 use tokio::process::Command;
 
 use super::DATABASE;
@@ -58,6 +58,13 @@ impl Operator {
         let mut reply: DbStatusReply =
             serde_json::from_str(&self.run(&format!("--json dbStatus {DATABASE} -all")).await?)?;
         reply.databases.pop().context("dbStatus knows no database")
+    }
+
+    /// The number of the active management instance.
+    pub async fn active_manager(&self) -> anyhow::Result<usize> {
+        let reply: MgmtStatusReply = serde_json::from_str(&self.run("--json mgmtStatus").await?)?;
+        let active = reply.managers.first().filter(|_| reply.managed).context("no management instance is active")?;
+        Ok(active.instance.trim_start_matches("instance").parse()?)
     }
 
     /// The numbers of the instances that hold each replica set, each with whether it leads.

@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom as _;
 use crate::grid::disk::Condition;
 use crate::grid::operator::patiently;
 use crate::grid::proxy::Link;
-use crate::grid::{DATABASE, Grid, Host};
+use crate::grid::{DATABASE, Grid, Host, MANAGERS};
 
 /// A kind of fault. Those of one episode strike in this order: first what needs a grid that works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -29,10 +29,16 @@ pub enum Fault {
     Drain,
     /// The database is unloaded by force, and loaded again
     Reload,
+    /// The number of replica sets grows, or shrinks back, and rows move
+    Redistribute,
+    /// A standby is made the active management instance
+    SwitchManager,
     /// A bit flips in a file; the instance is started on it, and then replaced
     Damage,
     /// A wall clock jumps, by a second to a month, ahead or back
     Clock,
+    /// kill -9 of the active management instance
+    KillManager,
     /// kill -9 of all instances of one replica set
     KillSet,
     /// Every fsync of an instance takes 300 ms
@@ -120,8 +126,16 @@ fn others(grid: &Grid, victim: usize) -> impl Iterator<Item = usize> + use<> {
 
 impl Fault {
     /// Whether it needs feature level 2.
-    pub fn changes_instances(self) -> bool {
-        matches!(self, Fault::Add | Fault::Replace | Fault::Damage)
+    pub fn needs_level_2(self) -> bool {
+        matches!(
+            self,
+            Fault::Add
+                | Fault::Replace
+                | Fault::Damage
+                | Fault::Redistribute
+                | Fault::SwitchManager
+                | Fault::KillManager
+        )
     }
 
     /// Tells what it did.
@@ -149,6 +163,20 @@ impl Fault {
                     .insist(&format!("dbUnload {DATABASE} -force"))
                     .await
                     .map(|()| "the database is unloaded".to_owned());
+            }
+            Fault::Redistribute => {
+                let sets = grid.redistribute(rng.random_range(1..=3)).await?;
+                return Ok(format!("the number of replica sets changes to {sets}"));
+            }
+            Fault::SwitchManager => {
+                let active = patiently(async || grid.operator.active_manager().await).await?;
+                let standby = (active + rng.random_range(0..MANAGERS - 1)) % MANAGERS + 1;
+                grid.operator.insist(&format!("mgmtActiveSwitch localhost.instance{standby}")).await?;
+                return Ok(format!("management moves from instance{active} to instance{standby}"));
+            }
+            Fault::KillManager => {
+                let active = patiently(async || grid.operator.active_manager().await).await?;
+                return grid.kill(&[active]).await.map(|()| format!("instance{active}, the active manager, is killed"));
             }
             Fault::Damage => {
                 grid.kill(&[victim]).await?;
@@ -221,6 +249,7 @@ impl Fault {
                 grid.shrink().await
             }
             Fault::Replace => grid.balance().await,
+            Fault::Redistribute => grid.finish_redistribution().await,
             // Damage that nobody has read yet would add up to the loss of a majority.
             Fault::Damage => {
                 grid.supervise()?;

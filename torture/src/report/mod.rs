@@ -41,9 +41,10 @@ impl Display for Report<'_> {
         )?;
         writeln!(
             f,
-            "<header class={mood}><h1>{}</h1><p>{}, judged by strict serializability.",
+            "<header class={mood}><h1>{}</h1><p>{}, judged by {}.",
             Text(&headline),
-            verdict.extent()
+            verdict.extent(),
+            verdict.chronicle.model
         )?;
         verdict.caveat().map_or(Ok(()), |caveat| writeln!(f, "<p>{}", Text(&caveat)))?;
         writeln!(f, "<p><code>{}</code></header>", Text(&verdict.chronicle.command))?;

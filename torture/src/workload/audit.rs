@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::error::SqlState;
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
@@ -150,7 +150,7 @@ impl Workload for Audit {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         let mut transfers = BTreeMap::new();
         for (at, operation) in history.iter().enumerate() {
             if let Action::Transfer(transfer) = operation.what {

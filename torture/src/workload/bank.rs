@@ -1,11 +1,15 @@
 //! Transfers between accounts, computed by the client from what it read: the total never changes, and no balance is negative.
+//!
+//! Under read committed, a transfer locks the rows that it reads or lets the server compute, and a read is one statement.
+
+use std::collections::BTreeMap;
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, acknowledged};
 
@@ -54,16 +58,40 @@ impl Workload for Bank {
     }
 
     async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
+        let is_read_committed = table.model == Model::ReadCommitted;
         match action {
+            &mut Action::Transfer { from, to, amount } if is_read_committed && client.rng.random() => {
+                let by = table.column(client);
+                let add = |(account, change)| {
+                    format!(
+                        "UPDATE {table} SET v = v + {change} WHERE {by} = {account} AND v + {change} >= 0 RETURNING k"
+                    )
+                };
+                // In key order, which avoids deadlocks.
+                let updates = BTreeMap::from([(from, -amount), (to, amount)]).into_iter().map(add).collect();
+                client.begin(false).await?;
+                if client.batch(updates).await?.iter().any(Vec::is_empty) {
+                    return Err(Failure::declined("the account has too little"));
+                }
+            }
             &mut Action::Transfer { from, to, amount } => {
                 client.begin(false).await?;
-                let [payer, payee] = table.read(&[from, to], client).await?.concat()[..] else {
+                let balances = if is_read_committed {
+                    let query = format!("SELECT k, v FROM {table} WHERE k IN ({from}, {to}) ORDER BY k FOR UPDATE");
+                    Table::values(&[from, to], client.rows(query).await?)?
+                } else {
+                    table.read(&[from, to], client).await?
+                };
+                let [payer, payee] = balances.concat()[..] else {
                     return Err(Failure::absurd("an account is missing".to_owned()));
                 };
                 if payer < amount {
                     return Err(Failure::declined("the account has too little"));
                 }
-                client.dawdle().await;
+                // Not with locks, for which all others would wait.
+                if !is_read_committed {
+                    client.dawdle().await;
+                }
                 for (account, balance) in [(from, payer - amount), (to, payee + amount)] {
                     client.execute(format!("UPDATE {table} SET v = {balance} WHERE k = {account}")).await?;
                 }
@@ -73,7 +101,8 @@ impl Workload for Bank {
             }
             Action::Read(seen) => {
                 client.begin(true).await?;
-                for some in Vec::from_iter(0..ACCOUNTS).chunks(client.rng.random_range(4..=10)) {
+                let at_once = if is_read_committed { ACCOUNTS as usize } else { client.rng.random_range(4..=10) };
+                for some in Vec::from_iter(0..ACCOUNTS).chunks(at_once) {
                     seen.extend(table.read(some, client).await?.concat());
                     client.dawdle().await;
                 }
@@ -82,7 +111,7 @@ impl Workload for Bank {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         for (at, action) in acknowledged(history) {
             let Action::Read(balances) = action else { continue };
             let total: i128 = balances.iter().copied().map(i128::from).sum();

@@ -16,7 +16,8 @@ use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
 use super::{Table, Workload, history_file};
-use crate::client::{Client, Failure};
+use crate::check::Model;
+use crate::client::{Client, Failure, Protocol};
 use crate::history::{Clock, Operation, Outcome, Record};
 
 /// Before a client tries again where it was not served.
@@ -30,6 +31,10 @@ pub struct Stage {
     pub gateways: watch::Receiver<Vec<Config>>,
     /// As SQL calls it.
     pub isolation: String,
+    /// The model that histories will be checked against.
+    pub model: Model,
+    /// Clients are spread over these; never none.
+    pub protocols: Vec<Protocol>,
     /// Whether the database has indexes, constraints, sequences and joins.
     pub has_indexes: bool,
     /// Busy clients of each workload. As many others dawdle.
@@ -47,10 +52,22 @@ impl Stage {
         client % self.gateways.borrow().len()
     }
 
+    /// Neighbouring gateways, and the clients of one gateway, use different protocols.
+    fn protocol_of(&self, client: usize) -> Protocol {
+        let turn = self.gateway_of(client) + client / self.gateways.borrow().len();
+        self.protocols[turn % self.protocols.len()]
+    }
+
     /// A session at the gateway of this client.
-    pub async fn connect(&self, client: usize, dawdles: bool, rng: &mut StdRng) -> Result<Client, Failure> {
+    pub async fn connect(
+        &self,
+        client: usize,
+        protocol: Protocol,
+        dawdles: bool,
+        rng: &mut StdRng,
+    ) -> Result<Client, Failure> {
         let gateway = self.gateways.borrow()[self.gateway_of(client)].clone();
-        Client::connect(&gateway, &self.isolation, dawdles, StdRng::from_rng(rng)).await
+        Client::connect(&gateway, &self.isolation, protocol, dawdles, StdRng::from_rng(rng)).await
     }
 }
 
@@ -58,10 +75,10 @@ impl Stage {
 pub type Clients<'a> = Box<dyn FnOnce(Clock) -> LocalBoxFuture<'a, anyhow::Result<()>> + 'a>;
 
 pub(super) async fn prepare<W: Workload>(stage: &Stage) -> anyhow::Result<Clients<'_>> {
-    let table = Table::new(W::NAME, stage.has_indexes);
+    let table = Table::new(W::NAME, stage.has_indexes, stage.model);
     let mut rng = StdRng::seed_from_u64(stage.seed);
-    let mut client = stage.connect(0, false, &mut rng).await?;
-    for statement in [format!("DROP TABLE IF EXISTS {table}")].into_iter().chain(W::create(&table)) {
+    let mut client = stage.connect(0, Protocol::Simple, false, &mut rng).await?;
+    for statement in [W::drop_tables(&table)].into_iter().chain(W::create(&table)) {
         client.execute(&statement).await.context(statement)?;
     }
     let history = RefCell::new(BufWriter::new(File::create(history_file(&stage.directory, W::NAME))?));
@@ -89,7 +106,7 @@ impl<W: Workload> Driver<'_, W> {
         let stage = self.stage;
         while !stage.over.is_cancelled() {
             let gateway = stage.gateway_of(number);
-            let connected = stage.connect(number, number >= stage.clients, &mut rng).await;
+            let connected = stage.connect(number, stage.protocol_of(number), number >= stage.clients, &mut rng).await;
             if let Err(failure @ Failure { state: Some(SqlState::TOO_MANY_CONNECTIONS), .. }) = &connected {
                 crate::run::tell(format_args!(
                     "a client of {} gives up: {:?}; use fewer --clients",
@@ -146,9 +163,12 @@ impl<W: Workload> Driver<'_, W> {
         while began.elapsed() < FINISH_PATIENCE {
             let result = match kept {
                 Some(client) => self.attempt(next(rng), client, gateway, gateway).await?.map(|done| suffices(&done)),
-                None => {
-                    self.stage.connect(gateway, false, rng).await.map(|client| *kept = Some(client)).map(|()| false)
-                }
+                None => self
+                    .stage
+                    .connect(gateway, Protocol::Simple, false, rng)
+                    .await
+                    .map(|client| *kept = Some(client))
+                    .map(|()| false),
             };
             match result {
                 Ok(true) => return Ok(()),

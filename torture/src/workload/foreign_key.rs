@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
@@ -99,7 +99,7 @@ impl Workload for ForeignKey {
         client.execute(sql).await
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         // By parent: who may have taken it away. By row: its family, and who added it.
         let (mut removers, mut added) = (HashMap::new(), BTreeMap::new());
         for (at, done) in history.iter().enumerate() {

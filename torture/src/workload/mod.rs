@@ -4,6 +4,7 @@ mod audit;
 mod bank;
 mod drive;
 mod foreign_key;
+mod join;
 mod queue;
 mod register;
 mod schema;
@@ -21,7 +22,7 @@ use serde::de::DeserializeOwned;
 
 pub use drive::{Clients, Stage};
 
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{self, Operation};
 use table::Table;
@@ -37,6 +38,11 @@ trait Workload: Default + 'static {
 
     /// An operation, with room for what it sees. It is stored as `{"f": …, "value": …}`.
     type Action: Clone + Serialize + DeserializeOwned;
+
+    /// The statement that drops the tables of an earlier run.
+    fn drop_tables(table: &Table) -> String {
+        format!("DROP TABLE IF EXISTS {table}")
+    }
 
     /// The statements that make its table, which has been dropped.
     fn create(table: &Table) -> Vec<String>;
@@ -54,7 +60,7 @@ trait Workload: Default + 'static {
     async fn perform(action: &mut Self::Action, table: &Table, client: &mut Client) -> Result<(), Failure>;
 
     /// Judges a history.
-    fn check(history: &[Operation<Self::Action>], found: &mut Anomalies);
+    fn check(history: &[Operation<Self::Action>], model: Model, found: &mut Anomalies);
 }
 
 /// A workload, whatever its operations are.
@@ -69,7 +75,7 @@ pub struct Kind {
     /// Makes its tables, and gives its clients.
     pub prepare: for<'a> fn(&'a Stage) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
     /// Judges the history in a file.
-    pub check: fn(&Path) -> anyhow::Result<Anomalies>,
+    pub check: fn(&Path, Model) -> anyhow::Result<Anomalies>,
 }
 
 /// All workloads.
@@ -86,6 +92,7 @@ pub const ALL: &[Kind] = &[
     kind::<foreign_key::ForeignKey>(),
     kind::<schema::Schema>(),
     kind::<audit::Audit>(),
+    kind::<join::Join>(),
 ];
 
 const fn kind<W: Workload>() -> Kind {
@@ -94,9 +101,9 @@ const fn kind<W: Workload>() -> Kind {
         needs_indexes: W::NEEDS_INDEXES,
         needs_routines: W::NEEDS_ROUTINES,
         prepare: |stage| Box::pin(drive::prepare::<W>(stage)),
-        check: |file| {
+        check: |file, model| {
             let mut found = Anomalies::default();
-            W::check(&history::read(file)?.collect::<anyhow::Result<Vec<_>>>()?, &mut found);
+            W::check(&history::read(file)?.collect::<anyhow::Result<Vec<_>>>()?, model, &mut found);
             Ok(found)
         },
     }
@@ -117,6 +124,6 @@ fn anomalies<W: Workload>(operations: &[(W::Action, history::Outcome)]) -> Strin
         outcome,
     });
     let mut found = Anomalies::default();
-    W::check(&timed.collect::<Vec<_>>(), &mut found);
+    W::check(&timed.collect::<Vec<_>>(), Model::Serializable, &mut found);
     found.names()
 }

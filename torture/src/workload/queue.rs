@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
@@ -55,7 +55,8 @@ impl Workload for Queue {
             Action::Enqueue(job) => client.execute(table.insert(*job, 0)).await?,
             Action::Dequeue(taken) => {
                 client.begin(false).await?;
-                let (by, lock) = (table.column(client), if client.rng.random() { " FOR UPDATE" } else { "" });
+                let locks = table.model == Model::ReadCommitted || client.rng.random();
+                let (by, lock) = (table.column(client), if locks { " FOR UPDATE" } else { "" });
                 *taken = client.numbers(format!("SELECT k FROM {table} ORDER BY {by} LIMIT 1{lock}")).await?.pop();
                 let Some(job) = taken else { return Ok(()) };
                 client.execute(format!("DELETE FROM {table} WHERE k = {job}")).await?;
@@ -65,7 +66,7 @@ impl Workload for Queue {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         let (mut givers, mut perhaps_taken) = (BTreeMap::new(), HashSet::new());
         for (at, done) in history.iter().enumerate() {
             match done.what {

@@ -5,8 +5,8 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
 use crate::check::register::{self, Register};
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::Operation;
 
@@ -76,7 +76,7 @@ impl Workload for Registers {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         let told = history.iter().map(|done| {
             done.with(match done.what {
                 Action::Read(key, seen) => (key, Register::Read(seen)),

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::transactions::{self, ListAppend, Pattern as _};
 use super::{Table, Workload};
-use crate::check::Anomalies;
-use crate::check::transactions::{Step, check};
+use crate::check::transactions::{Step, Transaction, check};
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, acknowledged};
 
@@ -74,14 +74,14 @@ impl Workload for Schema {
         self.lists
             .last()
             .into_iter()
-            .map(|transactions::Action::Txn(steps)| Action::Txn(steps))
+            .map(|action| Action::Txn(action.steps))
             .chain([Action::Change(0), Action::Audit(0)])
             .collect()
     }
 
     async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
         match action {
-            Action::Txn(steps) => transactions::perform(steps, true, table, client).await?,
+            Action::Txn(steps) => drop(transactions::perform(steps, true, table, client).await?),
             Action::Change(number) => client.execute(CHANGES[*number].replace('@', &table.to_string())).await?,
             Action::Audit(wrong) => {
                 *wrong = client
@@ -96,7 +96,7 @@ impl Workload for Schema {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], model: Model, found: &mut Anomalies) {
         for (at, action) in acknowledged(history) {
             if let Action::Audit(wrong @ 1..) = action {
                 found.note(
@@ -106,9 +106,11 @@ impl Workload for Schema {
                 );
             }
         }
-        let steps =
-            history.iter().map(|done| done.with(if let Action::Txn(steps) = &done.what { &steps[..] } else { &[] }));
-        check(&steps.collect::<Vec<_>>(), found);
+        let transactions = history.iter().map(|done| match &done.what {
+            Action::Txn(steps) => done.with(Transaction { steps, statements: &[] }),
+            _ => done.with(Transaction::default()),
+        });
+        check(&transactions.collect::<Vec<_>>(), model, found);
     }
 }
 

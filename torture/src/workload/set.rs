@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
@@ -63,7 +63,7 @@ impl Workload for Set {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         let added = |(at, done): (usize, &Operation<Action>)| {
             if let Action::Add(element) = done.what { Some((element, at)) } else { None }
         };

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use rand::Rng as _;
 use tokio::sync::oneshot;
 
-use crate::client::{Client, Failure};
+use crate::check::Model;
+use crate::client::{Client, Failure, Rows};
 
 const MEETING_PATIENCE: Duration = Duration::from_millis(300);
 
@@ -18,6 +19,8 @@ const MEETING_PATIENCE: Duration = Duration::from_millis(300);
 pub(super) struct Table {
     name: String,
     pub(super) has_indexes: bool,
+    /// Workloads rely on no more than it promises.
+    pub(super) model: Model,
     /// Who waits in [`Table::meet`], by place.
     waiting: RefCell<BTreeMap<i64, oneshot::Sender<()>>>,
 }
@@ -28,9 +31,19 @@ impl fmt::Display for Table {
     }
 }
 
+/// The lowest and the highest key.
+fn bounds(keys: &[i64]) -> (i64, i64) {
+    keys.iter().fold((i64::MAX, i64::MIN), |(low, high), key| (low.min(*key), high.max(*key)))
+}
+
 impl Table {
-    pub(super) fn new(workload: &str, has_indexes: bool) -> Table {
-        Table { name: format!("torture_{}", workload.replace('-', "_")), has_indexes, waiting: RefCell::default() }
+    pub(super) fn new(workload: &str, has_indexes: bool, model: Model) -> Table {
+        Table {
+            name: format!("torture_{}", workload.replace('-', "_")),
+            has_indexes,
+            model,
+            waiting: RefCell::default(),
+        }
     }
 
     /// Waits a while for another client to come to the same place, so that both go on at one moment.
@@ -68,10 +81,16 @@ impl Table {
 
     /// The values of some keys, one at least, read in one statement. A key without a row has none.
     pub(super) async fn read(&self, keys: &[i64], client: &mut Client) -> Result<Vec<Vec<i64>>, Failure> {
+        let query = self.query(keys, client);
+        Table::values(keys, client.rows(query).await?)
+    }
+
+    /// A query for the rows of some keys, by a random access path.
+    pub(super) fn query(&self, keys: &[i64], client: &mut Client) -> String {
         let list = keys.iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
-        let (low, high) = keys.iter().fold((i64::MAX, i64::MIN), |(low, high), key| (low.min(*key), high.max(*key)));
+        let (low, high) = bounds(keys);
         let by = self.column(client);
-        let sql = match client.rng.random_range(0..50) {
+        match client.rng.random_range(0..50) {
             // Rarely, since the table grows.
             0 => format!("SELECT n, v FROM {self} WHERE n IN ({list})"),
             1 | 2 if self.has_indexes => {
@@ -81,9 +100,13 @@ impl Table {
             8..13 => format!("SELECT {by}, v FROM {self} WHERE {by} >= {low} AND {by} <= {high}"),
             13..25 => format!("SELECT n, v FROM {self} WHERE {by} IN ({list})"),
             _ => format!("SELECT {by}, v FROM {self} WHERE {by} IN ({list})"),
-        };
-        let mut found = BTreeMap::new();
-        for row in client.rows(sql).await? {
+        }
+    }
+
+    /// The values of each key in the result of [`Table::query`].
+    pub(super) fn values(keys: &[i64], rows: Rows) -> Result<Vec<Vec<i64>>, Failure> {
+        let ((low, high), mut found) = (bounds(keys), BTreeMap::new());
+        for row in rows {
             if row.len() < 2 || !(low..=high).contains(&row[0]) || found.insert(row[0], row[1..].to_vec()).is_some() {
                 return Err(Failure::absurd(format!("the row {row:?} came twice, in part, or unasked")));
             }
@@ -91,11 +114,16 @@ impl Table {
         Ok(keys.iter().map(|key| found.get(key).cloned().unwrap_or_default()).collect())
     }
 
+    /// The statement that sets a key to the expression `new`, or adds its row with `first`. It needs indexes.
+    pub(super) fn upsert(&self, key: i64, first: i64, new: &str) -> String {
+        format!("{} ON CONFLICT (k) DO UPDATE SET v = {new}", self.insert(key, first))
+    }
+
     /// Sets a key to the expression `new`, or adds its row with `first`. Alone in a transaction it needs no block: only one statement has an effect.
     pub(super) async fn write(&self, key: i64, first: i64, new: &str, client: &mut Client) -> Result<(), Failure> {
         let (insert, by) = (self.insert(key, first), self.column(client));
         if self.has_indexes && client.rng.random() {
-            return client.execute(format!("{insert} ON CONFLICT (k) DO UPDATE SET v = {new}")).await;
+            return client.execute(self.upsert(key, first, new)).await;
         }
         let changed = client.rows(format!("UPDATE {self} SET v = {new} WHERE {by} = {key} RETURNING k")).await?;
         if changed.is_empty() { client.execute(insert).await } else { Ok(()) }

@@ -1,14 +1,16 @@
 //! Transactions of reads and writes over few keys, judged by the cycles among them. The workloads differ only in the transactions that they think of.
 
+use std::time::Instant;
+
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
-use crate::check::transactions::{self, Datum, Step, Verb};
-use crate::client::{Client, Failure};
+use crate::check::transactions::{self, Datum, Statement, Step, Transaction, Verb};
+use crate::check::{Anomalies, Model};
+use crate::client::{Client, Failure, Protocol};
 use crate::history::Operation;
 
 /// Keys in use at one time.
@@ -17,9 +19,19 @@ const KEYS: i64 = 6;
 const WRITES_A_KEY: i64 = 24;
 
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(tag = "f", content = "value", rename_all = "kebab-case")]
-pub(super) enum Action {
-    Txn(Vec<Step>),
+#[serde(tag = "f", rename = "txn")]
+pub(super) struct Action {
+    #[serde(rename = "value")]
+    pub(super) steps: Vec<Step>,
+    /// Empty until all steps have been performed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    statements: Vec<Statement>,
+}
+
+impl Action {
+    fn new(steps: Vec<Step>) -> Action {
+        Action { steps, statements: Vec::new() }
+    }
 }
 
 /// Thinks of transactions.
@@ -154,64 +166,98 @@ impl<P: Pattern> Workload for P {
     }
 
     fn next(&mut self, rng: &mut StdRng) -> Action {
-        Action::Txn(self.steps(rng))
+        Action::new(self.steps(rng))
     }
 
     fn has_written(action: &Action) -> bool {
-        matches!(action, Action::Txn(steps) if writes(steps))
+        writes(&action.steps)
     }
 
     fn last(&self) -> Vec<Action> {
-        (0..self.keys()).step_by(20).map(|first| Action::Txn((first..first + 20).map(read).collect())).collect()
+        (0..self.keys()).step_by(20).map(|first| Action::new((first..first + 20).map(read).collect())).collect()
     }
 
-    async fn perform(Action::Txn(steps): &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
-        perform(steps, P::HAS_LISTS, table, client).await?;
-        P::linger(steps, table, client).await;
+    async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
+        action.statements = perform(&mut action.steps, P::HAS_LISTS, table, client).await?;
+        P::linger(&action.steps, table, client).await;
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
-        let steps = history.iter().map(|done @ Operation { what: Action::Txn(steps), .. }| done.with(&steps[..]));
-        transactions::check(&steps.collect::<Vec<_>>(), found);
+    fn check(history: &[Operation<Action>], model: Model, found: &mut Anomalies) {
+        let transactions = history
+            .iter()
+            .map(|done| done.with(Transaction { steps: &done.what.steps, statements: &done.what.statements }));
+        transactions::check(&transactions.collect::<Vec<_>>(), model, found);
     }
 }
 
+/// Performs the steps in one transaction, fills in what they read, and returns how they were sent.
 pub(super) async fn perform(
     steps: &mut [Step],
     has_lists: bool,
     table: &Table,
     client: &mut Client,
-) -> Result<(), Failure> {
-    let only_reads = !writes(steps);
+) -> Result<Vec<Statement>, Failure> {
+    let (began, only_reads) = (Instant::now(), !writes(steps));
     let joins_reads = steps.len() > 8 || client.rng.random();
-    let statements: Vec<&mut [Step]> =
+    let groups: Vec<&mut [Step]> =
         steps.chunk_by_mut(|one, next| joins_reads && one.0 == Verb::Read && next.0 == Verb::Read).collect();
-    if statements.len() > 1 || client.rng.random_ratio(1, 4) {
-        client.begin(only_reads).await?;
+    let mut statements: Vec<Statement> =
+        groups.iter().map(|steps| Statement { steps: steps.len(), after: 0 }).collect();
+    // In a pipeline no statement can depend on the result of another, so writes are upserts.
+    if client.protocol == Protocol::Pipelined && table.has_indexes && client.rng.random_ratio(3, 4) {
+        if client.rng.random() {
+            client.begin(only_reads).await?;
+        }
+        let sql = groups.iter().map(|steps| match write_of(steps, table) {
+            Some((key, first, new)) => table.upsert(key, first, &new),
+            None => table.query(&keys_of(steps), client),
+        });
+        let sql = sql.collect();
+        for (steps, rows) in groups.into_iter().zip(client.batch(sql).await?).filter(|(steps, _)| !writes(steps)) {
+            fill(steps, Table::values(&keys_of(steps), rows)?, has_lists);
+        }
+        return Ok(statements);
     }
-    let has_more = statements.len() > 1;
-    for (number, steps) in statements.into_iter().enumerate() {
-        match *steps {
-            [Step(Verb::Append, key, Datum::One(value))] => {
-                table.write(key, value, &format!("{table}.v || ' {value}'"), client).await?
-            }
-            [Step(Verb::Write, key, Datum::One(value))] => table.write(key, value, &value.to_string(), client).await?,
-            _ => {
-                let keys: Vec<i64> = steps.iter().map(|step| step.1).collect();
-                for (step, values) in steps.iter_mut().zip(table.read(&keys, client).await?) {
-                    step.2 = match values[..] {
-                        [] => Datum::Nothing,
-                        [value] if !has_lists => Datum::One(value),
-                        _ => Datum::List(values),
-                    };
-                }
-                // Later it may hold locks, for which all others would wait.
-                if number == 0 && has_more {
-                    client.dawdle().await;
-                }
-            }
+    let has_more = groups.len() > 1;
+    let is_read_only = (has_more || client.rng.random_ratio(1, 4)) && client.begin(only_reads).await?;
+    for (number, steps) in groups.into_iter().enumerate() {
+        // A READ ONLY block may keep its first snapshot at every level.
+        if !is_read_only {
+            statements[number].after = began.elapsed().as_nanos() as u64;
+        }
+        if let Some((key, first, new)) = write_of(steps, table) {
+            table.write(key, first, &new, client).await?;
+            continue;
+        }
+        fill(steps, table.read(&keys_of(steps), client).await?, has_lists);
+        // Later it may hold locks, for which all others would wait.
+        if number == 0 && has_more {
+            client.dawdle().await;
         }
     }
-    Ok(())
+    Ok(statements)
+}
+
+/// If the steps of a statement are a write: its key, the value of a new row, and the expression for an existing one.
+fn write_of(steps: &[Step], table: &Table) -> Option<(i64, i64, String)> {
+    match *steps {
+        [Step(Verb::Append, key, Datum::One(value))] => Some((key, value, format!("{table}.v || ' {value}'"))),
+        [Step(Verb::Write, key, Datum::One(value))] => Some((key, value, value.to_string())),
+        _ => None,
+    }
+}
+
+fn keys_of(steps: &[Step]) -> Vec<i64> {
+    steps.iter().map(|step| step.1).collect()
+}
+
+fn fill(reads: &mut [Step], seen: Vec<Vec<i64>>, has_lists: bool) {
+    for (step, values) in reads.iter_mut().zip(seen) {
+        step.2 = match values[..] {
+            [] => Datum::Nothing,
+            [value] if !has_lists => Datum::One(value),
+            _ => Datum::List(values),
+        };
+    }
 }

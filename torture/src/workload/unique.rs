@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Workload};
-use crate::check::Anomalies;
+use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
@@ -72,7 +72,7 @@ impl Workload for Unique {
         Ok(())
     }
 
-    fn check(history: &[Operation<Action>], found: &mut Anomalies) {
+    fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
         let (mut numbers, mut names, mut claimed) = (HashMap::new(), HashMap::new(), Vec::new());
         let unrefused = history.iter().filter(|done| done.outcome != Outcome::Refused);
         let possible: HashSet<i64> = unrefused
