@@ -63,7 +63,7 @@ fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() 
 }
 
 #[test]
-fn nothing_is_found_at_the_weaker_levels_while_rows_and_management_move() {
+fn weaker_levels_hold_while_rows_and_management_move() {
     for (model, faults) in
         [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]
     {
@@ -84,6 +84,12 @@ fn reads_that_use_the_snapshots_of_another_level_are_found() {
     hunt(&line("read-committed", "repeatable-read"), &["G-monotonic-realtime in list-append"]);
 }
 
+#[test]
+fn nothing_is_found_at_read_committed() {
+    let said = run("--model read-committed --time 3s --faults none", &[], &[0]);
+    assert!(said.starts_with("No anomaly found") && said.contains("Model: read committed"), "{said}");
+}
+
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }
@@ -101,6 +107,7 @@ fn read_locks_that_a_prepare_forgets_are_found() {
 #[test]
 fn a_commit_that_a_participant_refused_is_found() {
     without("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
+    without("all_prepare", "--time 2s --faults none --workloads join --clients 10", "fractured-read in join");
 }
 
 #[test]

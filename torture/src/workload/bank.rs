@@ -1,6 +1,6 @@
 //! Transfers between accounts, computed by the client from what it read: the total never changes, and no balance is negative.
 //!
-//! Under read committed, a transfer locks the rows that it reads or lets the server compute, and a read is one statement.
+//! Under read committed, a transfer locks the rows that it reads or lets the server compute. A read is one statement.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Families of a parent row and its child rows in two tables, read by lookup joins and through an ordinary index.
 //!
-//! Every writer keeps a family consistent at every isolation level: the parent counts its children, all members have the
-//! same version, and the founding children have the same number of stamps. Every read is one statement, so it must see
-//! a consistent family, or none after the cascading delete of the parent.
+//! Every writer keeps a family consistent at every isolation level: the parent counts its children, all members have
+//! the same version, and the founding children have the same number of stamps. Every read is one statement, so it must
+//! see a consistent family, or none after the cascading delete of the parent.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -194,7 +194,7 @@ fn query(table: &Table, family: i64, joined: bool, rng: &mut StdRng) -> String {
     let from = match rng.random_range(0..4) {
         0 => format!("{table} p LEFT JOIN {child} c ON c.parent = p.id WHERE p.id = {family}"),
         1 => format!("{child} c LEFT JOIN {table} p ON p.id = c.parent WHERE c.parent = {family}"),
-        // The planner cannot know the family here, so each join looks up the keys that the one before it found.
+        // The planner cannot know the family here, so it looks up the parent by the key that the child supplies.
         _ => format!(
             "{child} f JOIN {table} p ON p.id = f.parent JOIN {child} c ON c.parent = p.id WHERE f.id = {}",
             family + rng.random_range(1..=FOUNDERS)
