@@ -31,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why a connection cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The URL cannot be understood.
+    /// The URL cannot be understood, or the statement cannot be sent.
     #[error("{0}")]
     Usage(String),
     /// No server took the connection; one line per server.
@@ -483,6 +483,14 @@ impl Connection {
 
     /// Sends a query; [`Connection::next`] has the answers.
     pub async fn query(&mut self, sql: &str) -> Result<(), Failure> {
+        if let Some(encoding) = self.parameters.get("client_encoding")
+            && !matches!(encoding.as_str(), "UTF8" | "SQL_ASCII")
+            && !sql.is_ascii()
+        {
+            return Err(Failure::Usage(format!(
+                "this statement is in UTF-8, but client_encoding is {encoding}. Set it to UTF8, or use psql"
+            )));
+        }
         let mut message = BytesMut::new();
         frontend::query(sql, &mut message)?;
         self.send(&message).await

@@ -410,6 +410,14 @@ impl FunctionSig {
         matches!(self.body, Body::Cast(_))
     }
 
+    /// The function for an index or a generated column: a cast such as `text(date)` writes dates in ISO style.
+    pub fn with_iso_dates(self) -> FunctionSig {
+        let Body::Cast(cast) = &self.body else { return self };
+        let cast = cast.clone().with_iso_dates();
+        let volatility = if cast.is_immutable() { Volatility::Immutable } else { self.volatility };
+        FunctionSig { volatility, body: Body::Cast(cast), ..self }
+    }
+
     /// Calls it.
     ///
     /// # Errors

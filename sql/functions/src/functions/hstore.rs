@@ -51,7 +51,7 @@ pub(super) const DEFINITIONS: &[Definition] = definitions! {
         }).non_strict(),
         function("hstore(text[]) -> hstore", |_, a| from_array(&a[0])),
         function("hstore(text[], text[]) -> hstore", |_, a| from_arrays(&a[0], &a[1])).non_strict(),
-        function("hstore(record) -> hstore", from_record),
+        function("hstore(record) -> hstore", from_record).stable(),
         cast("text[] -> hstore", Explicit, |_, value, _| from_array(value)),
         function("defined(hstore, text) -> bool", is_defined),
         function("isdefined(hstore, text) -> bool", is_defined),

@@ -6,6 +6,7 @@ use super::binder::{Binder, Prerequisite, Typed};
 use super::collation::{Collation, with_collation};
 use super::expression::{Comparison, Expr};
 use super::literals::or_empty;
+use super::name_scope::Clause;
 use super::records::row_items;
 use super::relational::{Member, Subquery, SubqueryKind};
 use super::select::SelectPlan;
@@ -172,6 +173,8 @@ impl Binder<'_> {
                 }
                 resolved => resolved?,
             };
+        let is_stored = matches!(self.level.scope.clause, Clause::Index | Clause::Generation);
+        let function = if is_stored { function.with_iso_dates() } else { function };
         // No overload is a better match for an untyped literal than text, the preferred string type.
         let is_best = |(given, wanted): (&Type, &Type)| {
             given.same_base(wanted) || matches!((given, wanted), (Type::Unknown, Type::Text))

@@ -58,7 +58,6 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_terminate_backend(int4) -> bool", sessions::terminate).volatile(),
     function("pg_blocking_pids(int4) -> int4[]", sessions::blockers).volatile(),
     function("pg_stat_statements_reset() -> text", sessions::reset_statements).volatile(),
-    function("pg_client_encoding() -> name", system::client_encoding).stable(),
     function("pg_encoding_to_char(int4) -> name", system::encoding_to_char),
     function("inet_server_addr() -> text", system::inet_none).stable().non_strict(),
     function("inet_client_addr() -> text", system::inet_none).stable().non_strict(),
@@ -152,6 +151,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
 ];
 
 pub(super) const LEVEL_3: &[Definition] = &[
+    function("pg_client_encoding() -> name", system::client_encoding).stable(),
     function("pg_get_function_sqlbody(oid) -> text", routines::sql_body).reads_catalog(),
     typed("pg_column_size(any) -> int4", sizes::column).stable(),
     typed("pg_get_keywords() -> setof (word text, catcode \"char\", catdesc text)", catalog::keywords).stable(),

@@ -150,7 +150,8 @@ fn operator(tokens: &[TokenWithSpan], stop: usize) -> Option<Error> {
         (!text.is_empty() && text.chars().all(|character| "+-*/<>=~!@#%^&|`?".contains(character))).then_some(text)
     };
     let last = symbol(&tokens[stop])?;
-    let next = tokens.get(stop + 1);
+    let follows_operand = tokens[..stop].last().is_some_and(|previous| symbol(previous).is_none());
+    let next = tokens.get(stop + 1).filter(|_| follows_operand);
     if let Some(word) = ["ANY", "SOME", "ALL"].into_iter().find(|word| next.is_some_and(|next| is_word(next, word))) {
         return Some(Error::unsupported(format_args!("the operator {last} with {word}"), "Use EXISTS with unnest."));
     }
@@ -195,6 +196,7 @@ mod tests {
         for text in [
             "update t set a = = 1 where current of c",
             "select a, from rows from (f())",
+            "select 1 where 1 = = any('{1}')",
             "drop tabel t",
             "explain vacuum",
         ] {

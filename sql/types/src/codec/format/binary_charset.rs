@@ -71,6 +71,14 @@ fn convert_value<'a>(bytes: &'a [u8], ty: &Type, convert: Convert<'_>) -> Result
             let ty = fields.next().map(|field| field.ty.clone()).or_else(|| Type::from_oid(oid.get_u32()));
             convert_item(&mut rest, &ty.unwrap_or(Type::Bytea), convert, &mut out)?;
         }
+    } else if ty.extended() == Some(Extended::Hstore) {
+        out.put_slice(take(&mut rest, 4)?);
+        while !rest.is_empty() {
+            convert_item(&mut rest, &Type::Text, convert, &mut out)?;
+        }
+    } else if matches!(ty.extended(), Some(Extended::TsVector | Extended::TsQuery)) {
+        let feature = format_args!("the binary format of {} in this client encoding", ty.plain_name());
+        return Err(Error::unsupported(feature, "Use the text format, or the client encoding UTF8."));
     } else {
         return Ok(Cow::Borrowed(bytes));
     }
