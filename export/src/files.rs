@@ -1,6 +1,7 @@
 //! Files are named after their tables. Whatever in a name could mean something to a file system is written as `%` and its code.
 
 use std::fs::{self, File};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
@@ -12,6 +13,8 @@ use crate::Error;
 pub enum Format {
     /// As COPY does, with a header.
     Csv,
+    /// CSV with a byte order mark, in which an apostrophe marks text that a spreadsheet would convert or evaluate.
+    SpreadsheetCsv,
     /// Compressed with zstd.
     Parquet,
 }
@@ -19,7 +22,7 @@ pub enum Format {
 impl Format {
     fn extension(self) -> &'static str {
         match self {
-            Format::Csv => "csv",
+            Format::Csv | Format::SpreadsheetCsv => "csv",
             Format::Parquet => "parquet",
         }
     }
@@ -87,7 +90,8 @@ pub(crate) struct Drafts {
 impl Drafts {
     /// Makes the directory, and refuses names that are taken there.
     pub(crate) fn new(directory: &Path, names: impl Iterator<Item = String>) -> Result<Drafts, Error> {
-        fs::create_dir_all(directory).map_err(|error| Error::from(error).about(directory))?;
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        created.map_err(|error| Error::from(error).about(directory))?;
         let paths = Vec::from_iter(names.map(|name| directory.join(name)));
         if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
             return Err(
@@ -104,7 +108,7 @@ impl Drafts {
         let about = |error: std::io::Error| Error::from(error).about(&path);
         // One is open at a time, however many tables there are.
         self.sync_last()?;
-        let file = File::create_new(&draft).map_err(about)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&draft).map_err(about)?;
         self.drafts.push(draft);
         self.last = Some(file.try_clone().map_err(about)?);
         Ok((path, file))

@@ -3,18 +3,21 @@
 //! An export is one epoch of the database; a file gets its name when all are whole. An import is one transaction, into tables that exist. Memory does
 //! not grow with the tables.
 
+mod copy_text;
 mod csv;
 mod files;
 mod parquet;
 mod tables;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::SinkExt as _;
 use tokio::sync::mpsc;
 use tokio_postgres::Client;
 
+pub use crate::csv::{CsvOptions, DateOrder};
 pub use files::Format;
 use tables::{Table, quoted};
 
@@ -72,6 +75,8 @@ pub struct Transferred {
     pub path: PathBuf,
     /// How many.
     pub rows: u64,
+    /// Decisions about the file that the user should check.
+    pub notes: Vec<String>,
 }
 
 /// Writes the tables that are named, or all, into a directory, as they are at an epoch: a new one unless one is given. Gives its number.
@@ -95,10 +100,12 @@ pub async fn export(
     for (number, table) in tables.iter().enumerate() {
         let (path, file) = drafts.create(number)?;
         let rows = match format {
-            Format::Csv => csv::write(client, table, file).await,
+            Format::Csv => csv::write(client, table, file, false).await,
+            Format::SpreadsheetCsv => csv::write(client, table, file, true).await,
             Format::Parquet => parquet::write(client, table, file).await,
         };
-        done.push(Transferred { rows: rows.map_err(|error| error.about(&path))?, table: table.name.clone(), path });
+        let rows = rows.map_err(|error| error.about(&path))?;
+        done.push(Transferred { table: table.name.clone(), path, rows, notes: Vec::new() });
     }
     client.batch_execute("COMMIT").await?;
     drafts.finish().map(|()| (epoch, done))
@@ -109,15 +116,24 @@ pub async fn export(
 ///
 /// # Errors
 /// Any; no row is added then, unless the error says that the outcome of the commit is unknown.
-pub async fn import(client: &Client, from: &Path, named: &[String]) -> Result<Vec<Transferred>, Error> {
+pub async fn import(
+    client: &Client,
+    from: &Path,
+    named: &[String],
+    options: &CsvOptions,
+) -> Result<Vec<Transferred>, Error> {
     let files = files::find(from, named)?;
     client.batch_execute(&format!("{SETTINGS}; BEGIN; SET CONSTRAINTS ALL DEFERRED")).await?;
     let names = Vec::from_iter(files.iter().map(|(table, ..)| table.clone()));
     let (tables, mut done) = (tables::parents_first(tables::read(client, &names).await?), Vec::new());
     for table in &tables {
         for (_, path, format) in files.iter().filter(|(name, ..)| *name == table.name) {
-            let rows = copy_in(client, table, path, *format).await.map_err(|error| error.about(path))?;
-            done.push(Transferred { table: table.name.clone(), path: path.clone(), rows });
+            let imported = match format {
+                Format::Csv | Format::SpreadsheetCsv => import_csv(client, table, path, options).await,
+                Format::Parquet => import_parquet(client, table, path).await.map(|rows| (rows, Vec::new())),
+            };
+            let (rows, notes) = imported.map_err(|error| error.about(path))?;
+            done.push(Transferred { table: table.name.clone(), path: path.clone(), rows, notes });
         }
     }
     // Before the commit: numbers that are left out do no harm, those that come twice do.
@@ -131,13 +147,42 @@ pub async fn import(client: &Client, from: &Path, named: &[String]) -> Result<Ve
 /// Gives data for COPY to a function, a piece at a time, until that says `false`.
 type Reading = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
 
-async fn copy_in(client: &Client, table: &Table, path: &Path, format: Format) -> Result<u64, Error> {
-    let (columns, reading, options) = match format {
-        Format::Csv => csv::read(path).map(|(columns, reading)| (columns, reading, "(FORMAT csv, HEADER)"))?,
-        Format::Parquet => parquet::read(path, table).map(|(columns, reading)| (columns, reading, "(FORMAT text)"))?,
-    };
-    let columns = Vec::from_iter(columns.iter().map(|name| quoted(table.spelling_of(name)))).join(", ");
-    let copy = format!("COPY {} ({columns}) FROM STDIN {options}", table.sql_name);
+/// Returns the number of rows, and notes for the user.
+async fn import_csv(
+    client: &Client,
+    table: &Table,
+    path: &Path,
+    options: &CsvOptions,
+) -> Result<(u64, Vec<String>), Error> {
+    let (path, own_table, options) = (path.to_owned(), table.clone(), options.clone());
+    let survey = tokio::task::spawn_blocking(move || csv::Input::open(&path, &own_table, &options));
+    let input = Arc::new(survey.await.map_err(std::io::Error::other)??);
+    client.batch_execute(&format!("SET DateStyle = 'ISO, {}'", input.date_order.keyword())).await?;
+    let reader = Arc::clone(&input);
+    let copied = copy_in(client, table, &input.columns(), Box::new(move |send| reader.read(send))).await;
+    let rows = copied.map_err(|error| with_file_line(&error, &input).unwrap_or(error))?;
+    client.batch_execute("SET DateStyle = 'ISO, MDY'").await?;
+    Ok((rows, input.notes.clone()))
+}
+
+/// Replaces COPY's row number in an error with the line of the file.
+fn with_file_line(error: &Error, input: &csv::Input) -> Option<Error> {
+    let Error::Database(cause) = error else { return None };
+    let context = cause.as_db_error()?.where_()?.lines().find(|line| line.starts_with("COPY "))?;
+    let (table, rest) = context.split_once(", line ")?;
+    let (row, rest) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len()));
+    let line = input.line_of(row.parse().ok()?)?;
+    Some(Error::Invalid(error.to_string().replace(context, &format!("{table}, line {line}{rest}"))))
+}
+
+async fn import_parquet(client: &Client, table: &Table, path: &Path) -> Result<u64, Error> {
+    let (columns, reading) = parquet::read(path, table)?;
+    copy_in(client, table, &columns, reading).await
+}
+
+async fn copy_in(client: &Client, table: &Table, columns: &[String], reading: Reading) -> Result<u64, Error> {
+    let columns = columns.iter().map(|name| quoted(table.column(name).map_or(name, |column| &column.name)));
+    let copy = format!("COPY {} ({}) FROM STDIN", table.sql_name, Vec::from_iter(columns).join(", "));
     let (mut sink, (sender, mut pieces)) = (Box::pin(client.copy_in(&copy).await?), mpsc::channel(2));
     let reader = tokio::task::spawn_blocking(move || reading(&|piece| sender.blocking_send(piece).is_ok()));
     while let Some(piece) = pieces.recv().await {

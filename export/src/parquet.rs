@@ -1,7 +1,8 @@
-//! Parquet files with flat columns. Types that Parquet has are written as those, all others as their text.
+//! Parquet files with scalar and list columns. Types that Parquet has are written as those, all others as their text.
 //!
 //! Infinite dates and times are the extreme numbers of their columns, as other tools write them.
 
+mod lists;
 mod reading;
 mod writing;
 

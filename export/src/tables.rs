@@ -12,6 +12,9 @@ use crate::Error;
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) type_oid: u32,
+    /// The underlying type of a domain; otherwise `type_oid`.
+    pub(crate) base_oid: u32,
+    pub(crate) is_not_null: bool,
     /// PostgreSQL's `atttypmod`.
     pub(crate) modifier: i32,
 }
@@ -35,17 +38,29 @@ pub(crate) fn quoted(name: &str) -> String {
 
 /// The tables that are named, or all; by name.
 pub(crate) async fn read(client: &Client, named: &[String]) -> Result<Vec<Table>, Error> {
-    let columns = "SELECT c.oid, c.relname::text, a.attname::text, a.atttypid, a.atttypmod, n.nspname::text
+    let columns =
+        "SELECT c.oid, c.relname::text, a.attname::text, a.atttypid, a.atttypmod, n.nspname::text, a.attnotnull
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
         WHERE n.nspname NOT IN ('pg_catalog', 'information_schema') AND c.relkind = 'r'
         AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 's' ORDER BY a.attnum";
+    let mut domains = BTreeMap::<u32, u32>::new();
+    for row in client.query("SELECT oid, typbasetype FROM pg_type WHERE typtype = 'd'", &[]).await? {
+        domains.insert(row.try_get(0)?, row.try_get(1)?);
+    }
     let mut tables = BTreeMap::<u32, Table>::new();
     for row in client.query(columns, &[]).await? {
         let table = tables.entry(row.try_get(0)?).or_default();
         let (schema, name): (&str, &str) = (row.try_get(5)?, row.try_get(1)?);
         (table.oid, table.sql_name) = (row.try_get(0)?, format!("{}.{}", quoted(schema), quoted(name)));
         table.name = if schema == "public" { name.to_owned() } else { format!("{schema}.{name}") };
-        table.columns.push(Column { name: row.try_get(2)?, type_oid: row.try_get(3)?, modifier: row.try_get(4)? });
+        let type_oid = row.try_get(3)?;
+        table.columns.push(Column {
+            name: row.try_get(2)?,
+            type_oid,
+            base_oid: std::iter::successors(Some(type_oid), |oid| domains.get(oid).copied()).last().unwrap_or(type_oid),
+            is_not_null: row.try_get(6)?,
+            modifier: row.try_get(4)?,
+        });
     }
     for row in client.query("SELECT conrelid, confrelid FROM pg_constraint WHERE contype = 'f'", &[]).await? {
         let (child, parent): (u32, u32) = (row.try_get(0)?, row.try_get(1)?);
@@ -78,16 +93,31 @@ pub(crate) fn parents_first(mut left: Vec<Table>) -> Vec<Table> {
 }
 
 impl Table {
-    /// The column that a file means: other tools write names in capitals, or with blanks around them.
-    pub(crate) fn spelling_of<'a>(&'a self, name: &'a str) -> &'a str {
-        let names = || self.columns.iter().map(|column| column.name.as_str());
-        let alike = || names().find(|own| own.eq_ignore_ascii_case(name.trim()));
-        names().find(|own| *own == name).or_else(alike).unwrap_or(name)
+    /// The column that a file means. Other tools change the case of names, pad them, or write spaces for underscores.
+    pub(crate) fn column(&self, name: &str) -> Option<&Column> {
+        let fold = |name: &str| name.trim().to_lowercase().replace([' ', '-'], "_");
+        let find = |is_meant: &dyn Fn(&str) -> bool| self.columns.iter().find(|column| is_meant(&column.name));
+        find(&|own| own == name).or_else(|| find(&|own| own.eq_ignore_ascii_case(name.trim()))).or_else(|| {
+            let folded = fold(name);
+            find(&|own| fold(own) == folded)
+        })
     }
 
     /// The type of the column that a file means.
     pub(crate) fn type_of(&self, name: &str) -> Option<Type> {
-        Type::from_oid(self.columns.iter().find(|column| column.name == self.spelling_of(name))?.type_oid)
+        Type::from_oid(self.column(name)?.base_oid)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_columns(columns: &[(&str, Type)]) -> Table {
+        let column = |(name, ty): &(&str, Type)| Column {
+            name: (*name).to_owned(),
+            type_oid: ty.oid(),
+            base_oid: ty.oid(),
+            is_not_null: false,
+            modifier: -1,
+        };
+        Table { columns: columns.iter().map(column).collect(), ..Table::default() }
     }
 
     /// Has the sequences that its columns own go on behind what is in those.

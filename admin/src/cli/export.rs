@@ -19,6 +19,9 @@ pub struct ExportArgs {
     /// Export the tables as of this epoch. Default: a new epoch.
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
+    /// Write CSV for spreadsheets: an apostrophe marks text that would be read as a formula, number or date.
+    #[arg(long)]
+    pub spreadsheet: bool,
 }
 
 /// The tables have to exist. All rows are added, or none.
@@ -30,6 +33,38 @@ pub struct ImportArgs {
     /// A local TABLE.csv with a header line, a TABLE.parquet, or a directory of such files.
     #[arg(long, value_name = "PATH")]
     pub from: PathBuf,
+    /// CSV field separator: one character, or "tab". Default: detected among comma, semicolon, tab and "|".
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
+    pub delimiter: Option<u8>,
+    /// Encoding of CSV files without a byte order mark, such as windows-1252. Default: UTF-8 or UTF-16.
+    #[arg(long, value_name = "NAME")]
+    pub encoding: Option<String>,
+    /// Decimal mark in CSV files. Default: detected from the values.
+    #[arg(long, value_name = "MARK", value_parser = ["point", "comma"])]
+    pub decimal: Option<String>,
+    /// Order of day, month and year in CSV files. Default: detected from the values.
+    #[arg(long, value_name = "ORDER", value_parser = ["dmy", "mdy", "ymd"])]
+    pub date_order: Option<String>,
+    /// Ignore this column of CSV files; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub skip_column: Vec<String>,
+    /// Never import a CSV row without any value as a row of NULLs.
+    #[arg(long)]
+    pub skip_empty_rows: bool,
+    /// Remove white space around the values of CSV files.
+    #[arg(long)]
+    pub trim: bool,
+    /// Remove the apostrophes that dbExport --spreadsheet puts before text.
+    #[arg(long)]
+    pub spreadsheet: bool,
+}
+
+fn delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        &[byte] if !matches!(byte, b'"' | b'\r' | b'\n') => Ok(byte),
+        _ => Err("expected \"tab\", or one ASCII character other than a quote or a line end"),
+    }
 }
 
 /// Which tables, and the way to them.

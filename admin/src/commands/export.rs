@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_export::{Error, Format, Transferred};
+use quorate_export::{CsvOptions, DateOrder, Error, Format, Transferred};
 use quorate_proto::admin as pb;
 use quorate_tls::{Protocol, Stream, postgres};
 use serde_json::json;
@@ -22,10 +22,32 @@ fn failed(error: &Error, hint: &str) -> Failure {
     refused(plain::text(&error.to_string()), hint.to_owned())
 }
 
+fn csv_options(args: &ImportArgs) -> CsvOptions {
+    CsvOptions {
+        delimiter: args.delimiter,
+        encoding: args.encoding.clone(),
+        decimal: args.decimal.as_deref().map(|mark| if mark == "comma" { ',' } else { '.' }),
+        date_order: args.date_order.as_deref().map(|order| match order {
+            "dmy" => DateOrder::Dmy,
+            "ymd" => DateOrder::Ymd,
+            _ => DateOrder::Mdy,
+        }),
+        skipped_columns: args.skip_column.clone(),
+        skips_empty_rows: args.skip_empty_rows,
+        trims: args.trim,
+        is_spreadsheet: args.spreadsheet,
+    }
+}
+
 impl Session {
     pub(super) async fn db_export(&self, args: &ExportArgs) -> Result<Exit, Failure> {
+        let format = match (args.format.as_str(), args.spreadsheet) {
+            ("csv", false) => Format::Csv,
+            ("csv", true) => Format::SpreadsheetCsv,
+            (_, false) => Format::Parquet,
+            (_, true) => return Err(refused("-spreadsheet applies only to CSV", "Omit it, or -format".to_owned())),
+        };
         let (client, _connection) = self.connect(&args.tables).await?;
-        let format = if args.format == "csv" { Format::Csv } else { Format::Parquet };
         let exported = tokio::select! {
             exported = quorate_export::export(&client, (&args.to, format), &args.tables.named, args.epoch) => exported,
             // So that what is half written goes.
@@ -37,20 +59,23 @@ impl Session {
 
     pub(super) async fn db_import(&self, args: &ImportArgs) -> Result<Exit, Failure> {
         let (client, _connection) = self.connect(&args.tables).await?;
-        let files =
-            quorate_export::import(&client, &args.from, &args.tables.named).await.map_err(|error| match &error {
+        let files = quorate_export::import(&client, &args.from, &args.tables.named, &csv_options(args)).await.map_err(
+            |error| match &error {
                 // Only the commit's own error does not name a file.
                 Error::Database(lost) if lost.code().is_none_or(|code| code.code() == "40003") => {
                     failed(&error, "Either all rows were imported or none: check the tables before you retry")
                 }
                 _ => failed(&error, "No row was added"),
-            })?;
+            },
+        )?;
         self.transferred(&args.tables, &files, None)
     }
 
     fn transferred(&self, tables: &Tables, files: &[Transferred], epoch: Option<u64>) -> Result<Exit, Failure> {
         let path = |file: &Transferred| file.path.display().to_string();
-        let listed = files.iter().map(|file| json!({ "table": file.table, "file": path(file), "rows": file.rows }));
+        let listed = files
+            .iter()
+            .map(|file| json!({ "table": file.table, "file": path(file), "rows": file.rows, "notes": file.notes }));
         let document = json!({ "database": tables.database, "epoch": epoch, "files": Vec::from_iter(listed) });
         self.print(&document, || {
             let row = |file: &Transferred| {
@@ -62,7 +87,11 @@ impl Session {
                 table::render(&[text("Table"), number("Rows"), text("File")], &Vec::from_iter(files.iter().map(row)));
             let done =
                 epoch.map_or("has imported these files".to_owned(), |epoch| format!("is exported as of epoch {epoch}"));
-            format!("Database {} {done}\n\n{listed}", plain::text(&tables.database))
+            let mut report = format!("Database {} {done}\n\n{listed}", plain::text(&tables.database));
+            for (file, note) in files.iter().flat_map(|file| file.notes.iter().map(move |note| (file, note))) {
+                report += &format!("Note: {}\n", plain::text(&format!("{}: {note}", path(file))));
+            }
+            report
         })?;
         Ok(Exit::Done)
     }

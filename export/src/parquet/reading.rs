@@ -5,19 +5,21 @@ use std::path::Path;
 
 use bytes::Bytes;
 use chrono::{Datelike as _, NaiveDate};
-use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type as Physical};
+use parquet::basic::{Compression, ConvertedType, LogicalType, TimeUnit, Type as Physical};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::DataType;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::schema::types::ColumnDescriptor;
 use tokio_postgres::types::Type;
 
-use super::MICROS_A_DAY;
+use super::{MICROS_A_DAY, lists};
 use crate::tables::Table;
-use crate::{Error, Reading};
+use crate::{Error, Reading, copy_text};
 
 /// Rows that are read at once.
 const BATCH_ROWS: usize = 1024;
+/// The width of decimal256, the widest decimal that tools write.
+const DECIMAL_BYTES_MAX: usize = 32;
 /// Days from the year 1 to 1970, and of 400 years, after which the calendar repeats itself.
 const DAYS_TO_1970: i64 = 719_163;
 const DAYS_A_CYCLE: i64 = 146_097;
@@ -45,7 +47,6 @@ fn meaning(column: &ColumnDescriptor, target: Option<&Type>) -> Option<Meaning> 
         TimeUnit::NANOS => 1_000_000_000,
     };
     Some(match (column.logical_type_ref(), column.converted_type()) {
-        _ if column.max_rep_level() > 0 || column.path().parts().len() > 1 => return None,
         (Some(LogicalType::Time(time)), _) => Meaning::Time(per_second(&time.unit)),
         (Some(LogicalType::Timestamp(timestamp)), _) => Meaning::Timestamp(per_second(&timestamp.unit)),
         (Some(LogicalType::Uuid), _) => Meaning::Uuid,
@@ -58,10 +59,15 @@ fn meaning(column: &ColumnDescriptor, target: Option<&Type>) -> Option<Meaning> 
         (_, ConvertedType::TIMESTAMP_MILLIS) => Meaning::Timestamp(1000),
         (_, ConvertedType::TIMESTAMP_MICROS) => Meaning::Timestamp(1_000_000),
         (_, ConvertedType::UINT_32 | ConvertedType::UINT_64) => Meaning::Unsigned,
+        _ if matches!(target, Some(&Type::UUID | &Type::UUID_ARRAY)) => Meaning::Uuid,
         // Older tools do not say that bytes are text.
-        _ if column.physical_type() == Physical::BYTE_ARRAY && target != Some(&Type::BYTEA) => Meaning::Text,
+        _ if column.physical_type() == Physical::BYTE_ARRAY
+            && !matches!(target, Some(&Type::BYTEA | &Type::BYTEA_ARRAY)) =>
+        {
+            Meaning::Text
+        }
         // A duration is a number of which the file does not say the unit.
-        _ if target == Some(&Type::INTERVAL) => return None,
+        _ if matches!(target, Some(&Type::INTERVAL | &Type::INTERVAL_ARRAY)) => return None,
         _ => Meaning::Plain,
     })
 }
@@ -82,9 +88,23 @@ fn time(micros: i64) -> String {
     format!("{:02}:{:02}:{:02}.{:06}", seconds / 3600, seconds / 60 % 60, seconds % 60, micros % 1_000_000)
 }
 
-fn decimal(unscaled: i128, scale: u8) -> String {
-    let (sign, scale) = (if unscaled < 0 { "-" } else { "" }, usize::from(scale));
-    let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
+/// `unscaled` is a big-endian integer in two's complement.
+fn decimal(unscaled: &[u8], scale: u8) -> String {
+    let is_negative = unscaled.first().is_some_and(|byte| *byte >= 0x80);
+    // Base 10^9, least significant first. A negative number is its inverted bits plus one.
+    let mut limbs = vec![0_u64];
+    for (index, &byte) in unscaled.iter().enumerate() {
+        let mut carry =
+            if is_negative { u64::from(!byte) + u64::from(index + 1 == unscaled.len()) } else { byte.into() };
+        for limb in &mut limbs {
+            carry += *limb << 8;
+            (*limb, carry) = (carry % 1_000_000_000, carry / 1_000_000_000);
+        }
+        limbs.extend((carry > 0).then_some(carry));
+    }
+    let digits = Vec::from_iter(limbs.iter().rev().map(|limb| format!("{limb:09}"))).concat();
+    let (sign, scale) = (if is_negative { "-" } else { "" }, usize::from(scale));
+    let digits = format!("{:0>width$}", digits.trim_start_matches('0'), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     format!("{sign}{whole}{}{fraction}", if scale > 0 { "." } else { "" })
 }
@@ -105,7 +125,7 @@ fn number(value: i64, most: i64, meaning: Meaning) -> String {
             format!("{date} {}{era}", time(micros.rem_euclid(day) as i64))
         }
         Meaning::Time(per_second) => time(micros(per_second) as i64),
-        Meaning::Decimal(scale) => decimal(value.into(), scale),
+        Meaning::Decimal(scale) => decimal(&value.to_be_bytes(), scale),
         Meaning::Unsigned => (value as u64 & (most as u64 * 2 + 1)).to_string(),
         Meaning::Plain | Meaning::Text | Meaning::Uuid => value.to_string(),
     }
@@ -113,17 +133,11 @@ fn number(value: i64, most: i64, meaning: Meaning) -> String {
 
 fn bytes(value: &[u8], meaning: Meaning) -> Option<String> {
     Some(match meaning {
-        Meaning::Text => {
-            let text = str::from_utf8(value).ok()?.replace('\\', "\\\\");
-            text.replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r")
-        }
-        Meaning::Uuid => uuid::Uuid::from_slice(value).ok()?.to_string(),
-        Meaning::Decimal(scale) => {
-            let mut wide = [if *value.first()? < 0x80 { 0 } else { 0xff }; 16];
-            wide.get_mut(16_usize.checked_sub(value.len())?..)?.copy_from_slice(value);
-            decimal(i128::from_be_bytes(wide), scale)
-        }
-        _ => format!("\\\\x{}", hex::encode(value)),
+        Meaning::Uuid if value.len() == 16 => uuid::Uuid::from_slice(value).ok()?.to_string(),
+        Meaning::Text | Meaning::Uuid => str::from_utf8(value).ok()?.to_owned(),
+        Meaning::Decimal(scale) if (1..=DECIMAL_BYTES_MAX).contains(&value.len()) => decimal(value, scale),
+        Meaning::Decimal(_) => return None,
+        _ => format!("\\x{}", hex::encode(value)),
     })
 }
 
@@ -132,25 +146,42 @@ fn float(value: impl std::fmt::Debug) -> Option<String> {
     Some(format!("{value:?}").trim_end_matches(".0").to_owned())
 }
 
-/// The next values of a column, as COPY takes them.
-fn next<T: DataType>(
-    reader: &mut ColumnReaderImpl<T>,
-    column: &ColumnDescriptor,
-    text: impl Fn(&T::T) -> Option<String>,
-) -> Result<Vec<String>, Error> {
-    let (mut levels, mut values) = (Vec::new(), Vec::new());
-    let (rows, ..) = reader.read_records(BATCH_ROWS, Some(&mut levels), None, &mut values)?;
-    let mut values = values.iter();
-    let mut text_of = |row: usize| match levels.get(row) {
-        Some(0) => Some("\\N".to_owned()),
-        _ => text(values.next()?),
-    };
-    let unfit =
-        || Error::Invalid(format!("column {:?} has a value that is too large or invalid for its type", column.name()));
-    (0..rows).map(|row| text_of(row).ok_or_else(unfit)).collect()
+/// A column of the file.
+struct FileColumn {
+    ordinal: usize,
+    name: String,
+    meaning: Meaning,
+    /// The definition level of a value that is not NULL.
+    value_level: i16,
+    /// See [`lists::element_levels`].
+    element_levels: Vec<i16>,
 }
 
-fn next_of(reader: &mut ColumnReader, column: &ColumnDescriptor, meaning: Meaning) -> Result<Vec<String>, Error> {
+/// The text of a column's next rows; `None` is NULL.
+fn next<T: DataType>(
+    reader: &mut ColumnReaderImpl<T>,
+    column: &FileColumn,
+    text: impl Fn(&T::T) -> Option<String>,
+) -> Result<Vec<Option<String>>, Error> {
+    let (mut definitions, mut repetitions, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    let (.., entries) = reader.read_records(BATCH_ROWS, Some(&mut definitions), Some(&mut repetitions), &mut values)?;
+    let mut values = values.iter();
+    let unfit =
+        || Error::Invalid(format!("column {:?} has a value that is too large or invalid for its type", column.name));
+    let texts = (0..entries).map(|entry| match definitions.get(entry) {
+        Some(level) if *level < column.value_level => Ok(None),
+        _ => values.next().and_then(&text).map(Some).ok_or_else(unfit),
+    });
+    let texts = texts.collect::<Result<Vec<_>, _>>()?;
+    if column.element_levels.is_empty() {
+        return Ok(texts);
+    }
+    let entries = repetitions.into_iter().zip(definitions).zip(texts);
+    Ok(lists::assemble(&column.element_levels, entries.map(|((repetition, level), text)| (repetition, level, text))))
+}
+
+fn next_of(reader: &mut ColumnReader, column: &FileColumn) -> Result<Vec<Option<String>>, Error> {
+    let meaning = column.meaning;
     match reader {
         ColumnReader::BoolColumnReader(reader) => next(reader, column, |value| Some(value.to_string())),
         ColumnReader::Int32ColumnReader(reader) => {
@@ -174,35 +205,45 @@ fn next_of(reader: &mut ColumnReader, column: &ColumnDescriptor, meaning: Meanin
 /// The names of a file's columns, and its rows.
 pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, Reading), Error> {
     let file = SerializedFileReader::new(File::open(path)?)?;
-    let (schema, mut columns) = (file.metadata().file_metadata().schema_descr_ptr(), Vec::new());
-    for (place, column) in schema.columns().iter().enumerate() {
-        let why =
-            || format!("column {:?} is nested or has an unsupported type; write it as text", column.path().parts()[0]);
-        // pandas writes the numbers of its rows, too.
-        if !column.name().starts_with("__index_level_") {
-            columns.push((
-                place,
-                column.clone(),
-                meaning(column, table.type_of(column.name()).as_ref()).ok_or_else(|| Error::Invalid(why()))?,
-            ));
-        }
+    let mut chunks = file.metadata().row_groups().iter().flat_map(|group| group.columns());
+    if chunks.any(|chunk| matches!(chunk.compression(), Compression::BROTLI(_) | Compression::LZO)) {
+        let why = "Brotli and LZO compression are not supported; write the file with snappy, zstd, gzip or LZ4";
+        return Err(Error::Invalid(why.to_owned()));
     }
-    let names = columns.iter().map(|(_, column, _)| column.name().to_owned()).collect();
+    let (schema, mut columns) = (file.metadata().file_metadata().schema_descr_ptr(), Vec::new());
+    for (ordinal, column) in schema.columns().iter().enumerate() {
+        let field = schema.get_column_root(ordinal);
+        let (name, target) = (field.name().to_owned(), table.type_of(field.name()));
+        // pandas writes the numbers of its rows, too.
+        if name.starts_with("__index_level_") {
+            continue;
+        }
+        let refusal = |why: &str| Error::Invalid(format!("column {name:?} {why}; write it as text"));
+        let element_levels = lists::element_levels(field).ok_or_else(|| refusal("contains a struct or a map"))?;
+        if !element_levels.is_empty() && matches!(target, Some(Type::JSON | Type::JSONB)) {
+            return Err(refusal("is a list, which needs an array column"));
+        }
+        let meaning = meaning(column, target.as_ref()).ok_or_else(|| refusal("has an unsupported type"))?;
+        columns.push(FileColumn { ordinal, name, meaning, value_level: column.max_def_level(), element_levels });
+    }
+    let names = columns.iter().map(|column| column.name.clone()).collect();
     let reading = move |give: &dyn Fn(Bytes) -> bool| {
         for number in 0..file.num_row_groups() {
             let group = file.get_row_group(number)?;
-            let readers = columns.iter().map(|(place, ..)| group.get_column_reader(*place));
+            let readers = columns.iter().map(|column| group.get_column_reader(column.ordinal));
             let mut readers = readers.collect::<Result<Vec<_>, _>>()?;
             loop {
-                let batch =
-                    readers.iter_mut().zip(&columns).map(|(reader, (_, column, is))| next_of(reader, column, *is));
+                let batch = readers.iter_mut().zip(&columns).map(|(reader, column)| next_of(reader, column));
                 let (batch, mut lines) = (batch.collect::<Result<Vec<_>, _>>()?, String::new());
                 let rows = batch.first().map_or(0, Vec::len);
                 if batch.iter().any(|values| values.len() != rows) {
                     return Err(Error::Invalid("the file is damaged: its columns differ in length".to_owned()));
                 }
                 for (row, place) in (0..rows).flat_map(|row| (0..batch.len()).map(move |place| (row, place))) {
-                    lines.push_str(&batch[place][row]);
+                    match &batch[place][row] {
+                        Some(text) => copy_text::push(&mut lines, text),
+                        None => lines.push_str(copy_text::NULL),
+                    }
                     lines.push(if place + 1 < batch.len() { '\t' } else { '\n' });
                 }
                 if rows == 0 {
@@ -242,7 +283,15 @@ mod tests {
         assert_eq!(number(-1, i32::MAX.into(), Meaning::Unsigned), u32::MAX.to_string());
         assert_eq!(number(-1, i64::MAX, Meaning::Unsigned), u64::MAX.to_string());
         assert_eq!(bytes(&[0xff, 0x85], Meaning::Decimal(2)).unwrap(), "-1.23");
-        assert_eq!([decimal(5, 0), decimal(-5, 3)], ["5", "-0.005"]);
-        assert_eq!((bytes(&[], Meaning::Decimal(0)), bytes(&[1; 17], Meaning::Decimal(0))), (None, None));
+        assert_eq!([decimal(&[5], 0), decimal(&[0xfb], 3), decimal(&[0], 0)], ["5", "-0.005", "0"]);
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..5000 {
+            let value = (rng.random::<i128>() >> rng.random_range(0..128)) << rng.random_range(0..40);
+            assert_eq!(decimal(&value.to_be_bytes(), 0), value.to_string());
+        }
+        let wide = [&[1_u8][..], &[0; 16]].concat();
+        assert_eq!(bytes(&wide, Meaning::Decimal(2)).unwrap(), "3402823669209384634633746074317682114.56");
+        assert_eq!(bytes(&[0x11; 16], Meaning::Uuid).unwrap(), "11111111-1111-1111-1111-111111111111");
+        assert_eq!((bytes(&[], Meaning::Decimal(0)), bytes(&[1; 33], Meaning::Decimal(0))), (None, None));
     }
 }

@@ -158,7 +158,14 @@ fn write_group(
 pub(crate) async fn write(client: &Client, table: &Table, file: File) -> Result<u64, Error> {
     let (mut fields, mut selected) = (Vec::new(), Vec::new());
     for column in &table.columns {
-        let (field, as_text) = field(column)?;
+        // Parquet's time of day ends before 24:00, which other tools would read as 00:00.
+        let midnight = format!("SELECT 1 FROM {} WHERE {} = '24:00' LIMIT 1", table.sql_name, quoted(&column.name));
+        let (field, as_text) = if column.type_oid == Type::TIME.oid() && !client.query(&midnight, &[]).await?.is_empty()
+        {
+            field(&Column { type_oid: Type::TEXT.oid(), ..column.clone() })?
+        } else {
+            field(column)?
+        };
         fields.push(Arc::new(field));
         selected.push(quoted(&column.name) + if as_text { "::text" } else { "" });
     }

@@ -33,16 +33,18 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
     };
     session.batch(&format!("{TABLES}; {ROWS}")).await.unwrap();
     let (before, epoch) = (contents().await, session.number("CALL epoch_create()").await.unwrap());
-    for format in ["csv", "parquet"] {
-        let directory = folder.join(format).display().to_string();
+    for (format, option) in [("csv", ""), ("csv", "-spreadsheet"), ("parquet", "")] {
+        let directory = folder.join(format!("{format}{option}")).display().to_string();
         session.batch(&format!("DROP TABLE child, \"z/../parent\", every; {TABLES}")).await.unwrap();
-        let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch}");
+        let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch} {option}");
         assert!(grid.admin().must(&export).await.contains("3000"));
         refused(&grid, &export, "already exists").await;
         assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 3);
-        grid.admin().must(&format!("dbImport demo -from {directory}")).await;
+        let file = std::fs::metadata(format!("{directory}/every.{format}")).unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&file) & 0o777, 0o600);
+        grid.admin().must(&format!("dbImport demo -from {directory} {option}")).await;
         assert_eq!(contents().await, before, "{format}");
-        refused(&grid, &format!("dbImport demo -from {directory}"), "23505").await;
+        refused(&grid, &format!("dbImport demo -from {directory} {option}"), "23505").await;
         assert_eq!(contents().await, before, "{format}");
         assert_eq!(session.number(r#"INSERT INTO "z/../parent" DEFAULT VALUES RETURNING id"#).await.unwrap(), 3001);
     }
@@ -54,8 +56,14 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
     let whole = std::fs::read(folder.join("parquet/every.parquet")).unwrap();
     refused(&grid, &import("cut.parquet", &whole[..whole.len() / 2]), "cut.parquet").await;
     refused(&grid, &import("wrong.csv", b"c,j\n7,a\nseven,b\n"), "line 3").await;
-    refused(&grid, &import("european.csv", b"c;j\n7;a\n"), "not comma-separated").await;
-    refused(&grid, &import("unknown.csv", b"\"c) FROM x --\"\n7\n"), "42703").await;
+    refused(&grid, &import("titled.csv", b"Title\n\nc;j\n7;a\n\nseven;b\n"), "line 6").await;
+    refused(&grid, &import("unknown.csv", b"c,\"j) FROM x --\"\n7,a\n"), "42703").await;
+    let european = import("european.csv", b"C;G;L;J\n8;1.234,5;01.02.2024;\xe4\n");
+    refused(&grid, &european, "-encoding").await;
+    refused(&grid, &format!("{european} -encoding latin1"), "-date-order").await;
+    grid.admin().must(&format!("{european} -encoding latin1 -date-order dmy")).await;
+    let row = session.value("SELECT concat_ws(' ', g, l, j) FROM every WHERE c = 8").await.unwrap();
+    assert_eq!(row, "1234.50 2024-02-01 ä");
     grid.admin().must(&import("sheet.csv", b"\xef\xbb\xbfJ,C\r\n\"a,b\",7\r\n")).await;
     assert_eq!(session.value("SELECT j FROM every WHERE c = 7").await.unwrap(), "a,b");
     grid.admin().must(&import("mac.csv", b"j\r\\.\r\"x\ry\"\rz")).await;
