@@ -1,1 +1,198 @@
 //! `quorate migrate`: copies a PostgreSQL database into a grid, as an ordinary client of both.
+//!
+//! 1. `source` opens one read-only snapshot, and `dump` turns pg_dump's output for it into statements.
+//! 2. `check` tries them all in a scratch database, so a refusal comes before any row is copied.
+//! 3. `rows` copies and verifies the tables in a `staging` database, which gets the requested name last.
+//!
+//! Invariants: the source is only read. A database with the requested name is complete. No password appears in a
+//! message or on a command line.
+
+mod check;
+mod dump;
+mod plan;
+mod rows;
+mod session;
+mod source;
+mod staging;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use quorate_shell::printable;
+use quorate_shell::wire::{Failure, Report, Target};
+
+use crate::plan::{Phase, Plan};
+use crate::session::{Session, literal};
+use crate::source::Source;
+use crate::staging::Staging;
+
+/// The exit code when the target would refuse an object.
+const EXIT_REFUSED: u8 = 3;
+
+/// Command line of `quorate migrate`.
+#[derive(clap::Args, Clone)]
+#[command(after_help = "Exit codes: 0 success; 1 failure; 2 usage error; 3 Quorate would refuse an object.")]
+pub struct Args {
+    /// The PostgreSQL database to copy: postgres://USER@HOST:PORT/DATABASE. The password is read from
+    /// QUORATE_SOURCE_PASSWORD, the URL or PGPASSWORD
+    #[arg(long, value_name = "URL")]
+    pub from: String,
+    /// The database to create, as in `quorate sql`. Default: the source's name, at 127.0.0.1:7500
+    #[arg(value_name = "URL")]
+    pub to: Option<String>,
+    /// Only list the objects that Quorate would refuse
+    #[arg(long)]
+    pub check: bool,
+    /// Leave out an object, named as in the output of --check; may be repeated
+    #[arg(long, value_name = "OBJECT")]
+    pub skip: Vec<String>,
+    /// Make the connecting role the owner of all objects
+    #[arg(long)]
+    pub no_owner: bool,
+    /// Do not copy privileges
+    #[arg(long)]
+    pub no_privileges: bool,
+    /// The pg_dump to run; pg_restore must be in the same directory
+    #[arg(long, value_name = "PATH", default_value = "pg_dump")]
+    pub pg_dump: PathBuf,
+}
+
+/// The reason why a migration stopped.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    /// The message states the cause and the remedy.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{side}: {failure}")]
+    Connection { side: &'static str, failure: Failure },
+    #[error("{side}: {}", describe(report))]
+    Statement { side: &'static str, report: Report },
+    #[error("{object}: {cause}")]
+    Object { object: String, cause: Box<Error> },
+}
+
+impl Error {
+    fn about(self, object: &str) -> Error {
+        Error::Object { object: object.to_owned(), cause: Box::new(self) }
+    }
+
+    /// The SQLSTATE, if the server refused a statement.
+    fn code(&self) -> Option<&str> {
+        if let Error::Statement { report, .. } = self { Some(report.code()) } else { None }
+    }
+}
+
+/// A server's error on one line.
+fn describe(report: &Report) -> String {
+    let message = format!("{} ({})", report.field(b'M').unwrap_or_default(), report.code());
+    b"DWH".iter().filter_map(|letter| report.field(*letter)).fold(message, |text, more| format!("{text}; {more}"))
+}
+
+/// Prints a line of progress or of the report. A closed standard output does not stop a migration.
+fn say(text: &str) {
+    let _ = writeln!(std::io::stdout(), "{}", printable::text(text));
+}
+
+/// Runs the command, and returns its exit code.
+pub async fn run(args: Args) -> u8 {
+    let outcome = match endpoints(&args) {
+        Ok((from, to)) => {
+            let mut staging = Staging::new(to);
+            let outcome = tokio::select! {
+                outcome = migrate(&args, &from, &mut staging) => outcome,
+                Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("interrupted".to_owned())),
+            };
+            if let Err(error) = staging.discard().await {
+                say(&format!("The database {} could not be dropped ({error}). The next run drops it.", staging.name()));
+            }
+            outcome
+        }
+        Err(error) => Err(error),
+    };
+    outcome.unwrap_or_else(|error| {
+        let _ = writeln!(std::io::stderr(), "error: {}", printable::text(&error.to_string()));
+        1
+    })
+}
+
+fn endpoints(args: &Args) -> Result<(Target, Target), Error> {
+    let parse = |url: &str, side| {
+        let target = url.parse::<Target>().map_err(|failure| Error::Connection { side, failure })?;
+        if !target.names_database {
+            return Err(Error::Invalid(format!("the {side} URL must end with a database name")));
+        }
+        Ok(target)
+    };
+    let mut from = parse(&args.from, source::SIDE)?;
+    from.allows_legacy_passwords = true;
+    if let Ok(password) = std::env::var("QUORATE_SOURCE_PASSWORD") {
+        from.set_password(password.into_bytes());
+    }
+    let mut to = parse(args.to.as_deref().unwrap_or(quorate_shell::DEFAULT_URL), staging::SIDE)?;
+    if args.to.is_none() {
+        to.database.clone_from(&from.database);
+    }
+    for target in [&mut from, &mut to] {
+        "quorate migrate".clone_into(&mut target.application_name);
+    }
+    Ok((from, to))
+}
+
+async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
+    staging.prepare(args.check).await?;
+    let mut source = Source::open(from).await?;
+    say(&format!("Reading the schema of {} at {}", from.database, source.session.server()));
+    let entries = dump::read(args, from, &source).await?;
+    let plan = Plan::new(entries, &source, staging.name(), &args.skip)?;
+    for label in &plan.skipped {
+        say(&format!("Skipped: {label}"));
+    }
+
+    say(&format!("Checking {} statements in a scratch database", plan.steps.len()));
+    let findings = check::run(&plan, &source, staging).await?;
+    staging.discard().await?;
+    say(&findings.to_string());
+    if findings.has_refusals() {
+        say("Nothing was copied.");
+        return Ok(EXIT_REFUSED);
+    } else if args.check {
+        return Ok(0);
+    }
+
+    say("Creating the schema");
+    let (mut target, _) = staging.create(&source.ctype).await?;
+    apply(&plan, Phase::BeforeRows, &mut target).await?;
+    let mut total = 0;
+    let tables = Vec::from_iter(source.tables.iter().filter(|table| plan.creates(&table.oid)));
+    for (number, table) in tables.iter().enumerate() {
+        let label = format!("[{}/{}] {}", number + 1, tables.len(), table.name);
+        let copied = rows::copy_and_verify(table, &mut source.session, &mut target, &label).await;
+        total += copied.map_err(|error| error.about(&format!("table {}", table.name)))?;
+    }
+    for sequence in source.sequences.iter().filter(|sequence| plan.creates(&sequence.oid)) {
+        let (name, value) = (literal(&sequence.name), &sequence.last_value);
+        let set = format!("SELECT pg_catalog.setval({name}, {value}, {})", sequence.is_called);
+        target.query(&set).await.map_err(|error| error.about(&format!("sequence {}", sequence.name)))?;
+    }
+    let table_count = tables.len();
+    // This releases the source's locks and snapshot.
+    source.session.close().await;
+    say("Creating indexes, constraints and triggers, and refreshing materialized views");
+    apply(&plan, Phase::AfterRows, &mut target).await?;
+    target.close().await;
+    let name = staging.publish().await?;
+    say(&format!("Database {name} is ready. Tables: {table_count}. Rows: {total}. All counts and checksums match."));
+    Ok(0)
+}
+
+async fn apply(plan: &Plan, phase: Phase, target: &mut Session) -> Result<(), Error> {
+    for step in plan.steps.iter().filter(|step| step.phase == phase) {
+        if matches!(step.kind.as_str(), "INDEX" | "CONSTRAINT" | "FK CONSTRAINT" | "MATERIALIZED VIEW DATA")
+            && phase == Phase::AfterRows
+        {
+            say(&format!("  {}", step.label));
+        }
+        target.execute_with_retries(&step.sql, None).await.map_err(|error| error.about(&step.label))?;
+    }
+    Ok(())
+}

@@ -53,4 +53,6 @@ pub enum Command {
     Cert(Certificate),
     /// Open a SQL prompt, or run statements
     Sql(quorate_shell::Args),
+    /// Copy a PostgreSQL database into a grid
+    Migrate(quorate_migrate::Args),
 }

@@ -137,6 +137,11 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             writeln!(std::io::stdout(), "{}", certificates::run(command)?)?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::Migrate(args) => {
+            let code = runtime.block_on(quorate_migrate::run(args));
+            runtime.shutdown_background();
+            Ok(ExitCode::from(code))
+        }
         Command::Sql(args) => {
             let code = runtime.block_on(quorate_shell::run(args));
             runtime.shutdown_background();

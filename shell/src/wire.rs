@@ -7,12 +7,15 @@
 //! [`Event::Error`], not failures.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt;
+use std::os::unix::ffi::OsStringExt as _;
 use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
+use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{self, ChannelBinding};
 use postgres_protocol::message::backend::{DataRowBody, ErrorFields, Message, RowDescriptionBody};
 use postgres_protocol::message::frontend;
@@ -76,6 +79,8 @@ pub struct Target {
     pub user: String,
     /// The database.
     pub database: String,
+    /// The URL has a database name; otherwise `database` is a default.
+    pub names_database: bool,
     /// `options` for the server (`-c name=value`).
     pub options: Option<String>,
     /// What the server is told about this client.
@@ -88,6 +93,32 @@ pub struct Target {
     pub requires_binding: bool,
     /// From the URL, else from the variable `PGPASSWORD`.
     password: Option<Password>,
+    /// Also answer requests for an MD5 or cleartext password, which only PostgreSQL servers make.
+    pub allows_legacy_passwords: bool,
+    /// The TLS parameters, as libpq's environment variables.
+    tls_variables: Vec<(&'static str, String)>,
+}
+
+impl Target {
+    /// Replaces the password.
+    pub fn set_password(&mut self, password: Vec<u8>) {
+        self.password = Some(Password(password));
+    }
+
+    /// The environment in which a libpq program makes the same connection to `server`. It includes the password.
+    pub fn libpq_environment(&self, server: &Server) -> Vec<(&'static str, OsString)> {
+        let mut variables = vec![
+            ("PGHOST", server.host.clone()),
+            ("PGPORT", server.port.to_string()),
+            ("PGUSER", self.user.clone()),
+            ("PGDATABASE", self.database.clone()),
+            ("PGOPTIONS", self.options.clone().unwrap_or_default()),
+            ("PGCHANNELBINDING", if self.requires_binding { "require" } else { "prefer" }.to_owned()),
+        ];
+        variables.extend(self.tls_variables.iter().cloned());
+        let password = self.password.clone().map(|password| ("PGPASSWORD", OsString::from_vec(password.0)));
+        variables.into_iter().map(|(name, value)| (name, value.into())).chain(password).collect()
+    }
 }
 
 #[derive(Clone)]
@@ -164,7 +195,17 @@ impl FromStr for Target {
             tokio_postgres::config::SslMode::Prefer => "prefer",
             _ => "require",
         };
+        let tls_variables = [
+            ("PGSSLMODE", Some(mode.as_deref().unwrap_or(otherwise))),
+            ("PGSSLROOTCERT", authorities.as_deref()),
+            ("PGSSLCERT", certificate.as_deref()),
+            ("PGSSLKEY", key.as_deref()),
+            ("PGSSLNEGOTIATION", negotiation.as_deref()),
+        ];
         Ok(Target {
+            tls_variables: tls_variables.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect(),
+            allows_legacy_passwords: false,
+            names_database: config.get_dbname().is_some(),
             servers,
             user: config.get_user().map(str::to_string).unwrap_or_else(default_user),
             database: config.get_dbname().unwrap_or("demo").to_string(),
@@ -183,6 +224,10 @@ impl FromStr for Target {
                 .map(Password),
         })
     }
+}
+
+fn missing_password() -> Failure {
+    Failure::Refused("the server asks for a password: set the variable PGPASSWORD".to_owned())
 }
 
 fn default_user() -> String {
@@ -395,6 +440,7 @@ impl Connection {
         frontend::startup_message(parameters, &mut message)?;
         connection.send(&message).await?;
         let mut is_bound = false;
+        let allows_legacy = target.allows_legacy_passwords && !target.requires_binding;
         loop {
             match connection.receive().await? {
                 Message::AuthenticationOk => {}
@@ -422,6 +468,12 @@ impl Connection {
                     ));
                 }
                 Message::NoticeResponse(_) => {}
+                Message::AuthenticationCleartextPassword if allows_legacy => {
+                    connection.send_password(target, None).await?
+                }
+                Message::AuthenticationMd5Password(body) if allows_legacy => {
+                    connection.send_password(target, Some(body.salt())).await?;
+                }
                 Message::AuthenticationCleartextPassword
                 | Message::AuthenticationMd5Password(_)
                 | Message::AuthenticationGss
@@ -436,15 +488,23 @@ impl Connection {
         }
     }
 
+    /// Sends the password: hashed with MD5 if there is a salt, otherwise as it is.
+    async fn send_password(&mut self, target: &Target, salt: Option<[u8; 4]>) -> Result<(), Failure> {
+        let password = &target.password.as_ref().ok_or_else(missing_password)?.0;
+        let hashed = salt.map(|salt| md5_hash(target.user.as_bytes(), password, salt).into_bytes());
+        let mut message = BytesMut::new();
+        frontend::password_message(hashed.as_ref().unwrap_or(password), &mut message)?;
+        self.send(&message).await
+    }
+
     /// SCRAM, bound to the channel if both can. It ends well only if the server has proved to know the verifier.
     async fn prove(&mut self, target: &Target, end_point: Option<Vec<u8>>, binds: bool) -> Result<(), Failure> {
-        let missing = || Failure::Refused("the server asks for a password: set the variable PGPASSWORD".to_owned());
         let (mechanism, binding) = match end_point {
             Some(end_point) if binds => (sasl::SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(end_point)),
             Some(_) => (sasl::SCRAM_SHA_256, ChannelBinding::unrequested()),
             None => (sasl::SCRAM_SHA_256, ChannelBinding::unsupported()),
         };
-        let password = quorate_password::for_scram_client(&target.password.as_ref().ok_or_else(missing)?.0);
+        let password = quorate_password::for_scram_client(&target.password.as_ref().ok_or_else(missing_password)?.0);
         let mut scram = sasl::ScramSha256::new(&password, binding);
         let mut message = BytesMut::new();
         frontend::sasl_initial_response(mechanism, scram.message(), &mut message)?;

@@ -1,0 +1,171 @@
+//! Finds the objects that the target refuses, by running the plan in a scratch database without rows.
+//!
+//! There is no list of supported features here, so the result is right for every version of the target.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use quorate_shell::wire::Report;
+
+use crate::plan::{LARGE_OBJECTS, Plan, Step};
+use crate::session::{Session, identifier};
+use crate::source::Source;
+use crate::staging::Staging;
+use crate::{Error, describe};
+
+/// The part of a statement that a report quotes.
+const EXCERPT_CHARS: usize = 200;
+
+struct Refusal {
+    label: String,
+    reason: String,
+    remedy: String,
+    /// The labels of objects that fail because this one is missing.
+    dependents: Vec<String>,
+}
+
+/// The result of a check.
+#[derive(Default)]
+pub(crate) struct Findings {
+    refusals: Vec<Refusal>,
+    /// Differences that do not stop a migration.
+    warnings: Vec<String>,
+    /// For each entry that failed, the refusal that caused it.
+    causes: BTreeMap<u32, usize>,
+}
+
+fn skip_option(label: &str) -> String {
+    format!("--skip '{}'", label.replace('\'', r"'\''"))
+}
+
+impl Findings {
+    pub(crate) fn has_refusals(&self) -> bool {
+        !self.refusals.is_empty()
+    }
+
+    fn refuse(&mut self, label: String, reason: String, remedy: String) -> usize {
+        self.refusals.push(Refusal { label, reason, remedy, dependents: Vec::new() });
+        self.refusals.len() - 1
+    }
+
+    fn add(&mut self, step: &Step, report: &Report) {
+        let message = report.field(b'M').unwrap_or_default();
+        let role = message.strip_prefix("role \"").and_then(|rest| rest.strip_suffix("\" does not exist"));
+        let cause = step.dependencies.iter().find_map(|id| self.causes.get(id).copied()).or_else(|| {
+            let role = role?;
+            let label = format!("ROLE {role}");
+            Some(self.refusals.iter().position(|refusal| refusal.label == label).unwrap_or_else(|| {
+                let remedy = format!(
+                    "run CREATE ROLE {} in the grid, with its attributes, password and memberships; or pass \
+                     --no-owner and --no-privileges",
+                    identifier(role)
+                );
+                self.refuse(label, "the grid has no such role".to_owned(), remedy)
+            }))
+        });
+        let cause = match cause {
+            Some(cause) => {
+                self.refusals[cause].dependents.push(step.label.clone());
+                cause
+            }
+            None => {
+                let sql = Vec::from_iter(step.sql.split_whitespace()).join(" ");
+                let cut = sql.char_indices().nth(EXCERPT_CHARS).map(|(end, _)| format!("{} …", &sql[..end]));
+                let reason = format!("{}\n  In:     {}", describe(report), cut.unwrap_or(sql));
+                let advice = match (report.code(), step.kind.as_str()) {
+                    ("42501", _) => "connect to the grid as a superuser, pass --no-owner and --no-privileges",
+                    _ if step.creates.is_none() => "change this property in the source",
+                    (_, "INDEX") if !step.sql.starts_with("CREATE UNIQUE") => "replace the index in the source",
+                    (_, "INDEX" | "CONSTRAINT" | "CHECK CONSTRAINT" | "FK CONSTRAINT" | "TRIGGER" | "RULE") => {
+                        "rewrite it in the source, or enforce the rule in the application"
+                    }
+                    (_, "EXTENSION") => "remove its uses from the source",
+                    (_, "TABLE") => "change the column or option in the source",
+                    _ => "change or drop it in the source",
+                };
+                let loss = if step.kind == "TABLE" && step.creates.is_some() { " and its rows" } else { "" };
+                let remedy = format!("{advice}; or leave it{loss} out with {}", skip_option(&step.label));
+                self.refuse(step.label.clone(), reason, remedy)
+            }
+        };
+        self.causes.extend(step.creates.map(|id| (id, cause)));
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Refusal { label, reason, remedy, dependents } in &self.refusals {
+            writeln!(f, "\n{label}\n  Reason: {reason}\n  Remedy: {remedy}")?;
+            for dependent in dependents {
+                writeln!(f, "  Also fails because of this: {dependent}")?;
+            }
+        }
+        for warning in &self.warnings {
+            writeln!(f, "\nWarning: {warning}")?;
+        }
+        write!(f, "\nObjects that Quorate would refuse: {}. Warnings: {}.", self.refusals.len(), self.warnings.len())
+    }
+}
+
+/// Runs a statement, and returns the target's objection. A failure of the grid is an error, not a finding.
+async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Error> {
+    match session.execute_with_retries(sql, None).await {
+        Err(Error::Statement { report, .. }) if !matches!(report.code().get(..2), Some("08" | "40" | "57" | "58")) => {
+            Ok(Some(report))
+        }
+        result => result.map(|()| None),
+    }
+}
+
+/// Leaves the scratch database for the caller to discard.
+pub(crate) async fn run(plan: &Plan, source: &Source, staging: &mut Staging) -> Result<Findings, Error> {
+    let mut findings = Findings::default();
+    let (mut session, has_ctype) = staging.create(&source.ctype).await?;
+    for step in &plan.steps {
+        if let Some(report) = attempt(&mut session, &step.sql).await? {
+            findings.add(step, &report);
+        }
+    }
+
+    // A dump creates routines without looking at their bodies. These need the database's own search path.
+    let mut routines = staging.connect().await?;
+    session.close().await;
+    routines.query("SET check_function_bodies = on; SET default_transaction_read_only = off").await?;
+    let failed = BTreeSet::from_iter(findings.causes.keys().copied());
+    for step in plan.steps.iter().filter(|step| matches!(step.kind.as_str(), "FUNCTION" | "PROCEDURE")) {
+        if step.creates.is_some_and(|id| !failed.contains(&id))
+            && let Some(report) = attempt(&mut routines, &step.sql.replacen("CREATE ", "CREATE OR REPLACE ", 1)).await?
+        {
+            findings.warnings.push(format!(
+                "{} can be created, but may fail when called: {}",
+                step.label,
+                describe(&report)
+            ));
+        }
+    }
+    routines.close().await;
+
+    for table in source.tables.iter().filter(|table| table.hides_rows && plan.creates(&table.oid)) {
+        let reason = "row-level security hides rows from the role that reads the source".to_owned();
+        let remedy = "connect to the source as a superuser, or as a role with BYPASSRLS".to_owned();
+        findings.refuse(format!("Rows of {}", table.name), reason, remedy);
+    }
+    if source.has_large_objects && !plan.skipped.iter().any(|label| label == LARGE_OBJECTS) {
+        let remedy =
+            format!("move them to bytea columns with lo_get; or leave them out with {}", skip_option(LARGE_OBJECTS));
+        findings.refuse(LARGE_OBJECTS.to_owned(), "large objects are not copied".to_owned(), remedy);
+    }
+    if let Some(collation) = &source.linguistic_collation {
+        findings.warnings.push(format!(
+            "the source sorts text by the collation {collation}, but Quorate sorts by bytes, so \"Z\" comes before \
+             \"a\". Add an ICU collation to the columns or queries whose order matters."
+        ));
+    }
+    if !has_ctype {
+        findings.warnings.push(format!(
+            "LC_CTYPE {} is not available, so upper, lower and ILIKE will follow Unicode's default rules.",
+            source.ctype
+        ));
+    }
+    Ok(findings)
+}

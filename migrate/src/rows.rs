@@ -1,0 +1,118 @@
+//! Copies one table in COPY's text format, and reads it back to compare. At most two batches are in memory.
+
+use std::time::{Duration, Instant};
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::session::Session;
+use crate::source::Table;
+use crate::{Error, say};
+
+/// Each batch is a transaction, so a conflict or failover repeats only one.
+const BATCH_BYTES: usize = 4 << 20;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A row count, and a checksum that ignores the order of rows. It is a sum, because XOR would cancel equal rows.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Digest {
+    rows: u64,
+    checksum: u128,
+}
+
+impl Digest {
+    fn add(&mut self, row: &[u8]) {
+        self.rows += 1;
+        self.checksum = self.checksum.wrapping_add(xxh3_128(row));
+    }
+}
+
+/// A row without its line end and its last `count` fields. Tabs inside values are escaped.
+fn without_last_fields(row: &[u8], count: usize) -> &[u8] {
+    let row = row.strip_suffix(b"\n").unwrap_or(row);
+    row.rsplitn(count + 1, |byte| *byte == b'\t').nth(count).unwrap_or_default()
+}
+
+/// Reads the next batch, and returns it with whether more rows may follow.
+async fn read_batch(source: &mut Session, table: &Table, digest: &mut Digest) -> Result<(Vec<u8>, bool), Error> {
+    let mut batch = Vec::new();
+    while batch.len() < BATCH_BYTES {
+        let Some(row) = source.next_copy_row().await? else { return Ok((batch, false)) };
+        digest.add(&row);
+        batch.extend_from_slice(without_last_fields(&row, table.generated_columns.len()));
+        batch.push(b'\n');
+    }
+    Ok((batch, true))
+}
+
+/// Returns the number of rows. The target computes generated columns itself, and they are part of the comparison.
+pub(crate) async fn copy_and_verify(
+    table: &Table,
+    source: &mut Session,
+    target: &mut Session,
+    label: &str,
+) -> Result<u64, Error> {
+    let (name, all_columns) = (&table.name, [&table.columns[..], &table.generated_columns].concat().join(", "));
+    let copy_out = format!("COPY (SELECT {all_columns} FROM ONLY {name}) TO STDOUT");
+    let columns = if table.columns.is_empty() { String::new() } else { format!("({})", table.columns.join(", ")) };
+    let copy_in = format!("COPY {name} {columns} FROM STDIN");
+    let mut reported = Instant::now();
+    let mut report = |done: u64, action: &str, total: i64| {
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            let total = if total > 0 { format!(" of about {total}") } else { String::new() };
+            say(&format!("{label}: {done}{total} rows {action}"));
+            reported = Instant::now();
+        }
+    };
+
+    let mut expected = Digest::default();
+    source.send(&copy_out).await?;
+    let (mut batch, mut has_more) = read_batch(source, table, &mut expected).await?;
+    while has_more {
+        let copied = expected.rows;
+        let write = target.execute_with_retries(&copy_in, Some(&batch));
+        let (next, ()) = tokio::try_join!(read_batch(source, table, &mut expected), write)?;
+        (batch, has_more) = next;
+        report(copied, "copied", table.estimated_rows);
+    }
+    if !batch.is_empty() {
+        target.execute_with_retries(&copy_in, Some(&batch)).await?;
+    }
+
+    let mut found = Digest::default();
+    target.send(&copy_out).await?;
+    while let Some(row) = target.next_copy_row().await? {
+        found.add(&row);
+        report(found.rows, "verified", table.estimated_rows);
+    }
+    if found != expected {
+        return Err(Error::Invalid(format!(
+            "the copy differs: the source has {} rows with checksum {:032x}, the target {} with {:032x}; compare the \
+             text of its values, especially of generated columns, on both servers",
+            expected.rows, expected.checksum, found.rows, found.checksum
+        )));
+    }
+    say(&format!("{label}: {} rows, checksum {:016x} matches", found.rows, found.checksum >> 64));
+    Ok(found.rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_ignores_order_but_not_duplicates() {
+        let digest = |rows: &str| {
+            let mut digest = Digest::default();
+            rows.split(' ').for_each(|row| digest.add(row.as_bytes()));
+            digest
+        };
+        assert_eq!(digest("a b b"), digest("b a b"));
+        assert_ne!(digest("a b b"), digest("a c c"));
+    }
+
+    #[test]
+    fn generated_fields_are_cut_off() {
+        let cut = [0, 1, 2, 3].map(|count| without_last_fields(b"a\\tb\t\tc\n", count));
+        assert_eq!(cut, [&b"a\\tb\t\tc"[..], b"a\\tb\t", b"a\\tb", b""]);
+    }
+}

@@ -1,0 +1,140 @@
+//! A connection to the source or the target. Both use the same settings, so that equal values have equal text.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_shell::wire::{Connection, Event, Failure, Server, Target};
+
+use crate::Error;
+
+/// The first ones fix the text of values, and the others are those that a dump expects.
+const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET IntervalStyle = postgres; \
+    SET bytea_output = hex; SET extra_float_digits = 3; SET standard_conforming_strings = on; \
+    SET check_function_bodies = off; SET row_security = off; SET client_min_messages = warning; \
+    SELECT pg_catalog.set_config('search_path', '', false); \
+    SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings WHERE name IN ('statement_timeout', \
+    'lock_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout', 'idle_session_timeout')";
+
+const COPY_MESSAGE_BYTES: usize = 1 << 18;
+/// Together, the pauses outlast a failover.
+const RETRIES: u32 = 8;
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+pub(crate) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+pub(crate) struct Session {
+    connection: Connection,
+    /// "source" or "target", for errors.
+    side: &'static str,
+}
+
+impl Session {
+    /// Connects, and leaves the server's default settings in place.
+    pub(crate) async fn open(target: &Target, side: &'static str) -> Result<Session, Error> {
+        let (connection, _) =
+            Connection::open(target, 0).await.map_err(|failure| Error::Connection { side, failure })?;
+        Ok(Session { connection, side })
+    }
+
+    pub(crate) async fn apply_settings(&mut self) -> Result<(), Error> {
+        self.query(SETTINGS).await.map(drop)
+    }
+
+    pub(crate) fn server(&self) -> &Server {
+        &self.connection.server
+    }
+
+    pub(crate) async fn close(self) {
+        self.connection.close().await;
+    }
+
+    fn lost(&self, failure: Failure) -> Error {
+        Error::Connection { side: self.side, failure }
+    }
+
+    /// Sends statements without waiting for their results.
+    pub(crate) async fn send(&mut self, sql: &str) -> Result<(), Error> {
+        self.connection.query(sql).await.map_err(|failure| self.lost(failure))
+    }
+
+    /// The next event; `None` when the session is ready again. After a statement's error it is ready too.
+    async fn next(&mut self) -> Result<Option<Event>, Error> {
+        let mut refusal = None;
+        loop {
+            match (self.connection.next().await.map_err(|failure| self.lost(failure))?, refusal.take()) {
+                (Some(Event::Error(report)), _) => refusal = Some(report),
+                (None, Some(report)) => return Err(Error::Statement { side: self.side, report }),
+                (event, None) => return Ok(event),
+                (Some(_), report) => refusal = report,
+            }
+        }
+    }
+
+    /// The next row of a `COPY … TO STDOUT` that was sent. Servers send one message for each row.
+    pub(crate) async fn next_copy_row(&mut self) -> Result<Option<Bytes>, Error> {
+        while let Some(event) = self.next().await? {
+            if let Event::CopyData(row) = event {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn execute(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<Vec<Vec<String>>, Error> {
+        self.send(sql).await?;
+        let mut rows = Vec::new();
+        while let Some(event) = self.next().await? {
+            match event {
+                Event::Row(row) => rows.push(row.into_iter().map(Option::unwrap_or_default).collect()),
+                Event::CopyIn => {
+                    for piece in copy_data.unwrap_or_default().chunks(COPY_MESSAGE_BYTES) {
+                        self.connection.copy_data(piece).await.map_err(|failure| self.lost(failure))?;
+                    }
+                    self.connection.copy_end(None).await.map_err(|failure| self.lost(failure))?;
+                }
+                _ => {}
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Runs statements and returns their rows, with empty text for NULL.
+    pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Error> {
+        self.execute(sql, None).await
+    }
+
+    /// Runs a query with `N` columns.
+    pub(crate) async fn rows<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>, Error> {
+        let rows = self.query(sql).await?.into_iter().map(<[String; N]>::try_from);
+        rows.collect::<Result<_, _>>().map_err(|_| self.unexpected(sql))
+    }
+
+    /// Runs a query that returns one row.
+    pub(crate) async fn row<const N: usize>(&mut self, sql: &str) -> Result<[String; N], Error> {
+        self.rows(sql).await?.pop().ok_or_else(|| self.unexpected(sql))
+    }
+
+    fn unexpected(&self, sql: &str) -> Error {
+        self.lost(Failure::Lost(format!("unexpected result of {sql}")))
+    }
+
+    /// Runs one autocommit statement, and retries it after errors which guarantee that it had no effect.
+    pub(crate) async fn execute_with_retries(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<(), Error> {
+        let mut retries = 0;
+        loop {
+            match self.execute(sql, copy_data).await {
+                Err(error) if retries < RETRIES && matches!(error.code(), Some("40001" | "40P01" | "58000")) => {
+                    tokio::time::sleep(FIRST_PAUSE * (1 << retries)).await;
+                    retries += 1;
+                }
+                result => return result.map(drop),
+            }
+        }
+    }
+}

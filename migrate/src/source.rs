@@ -1,0 +1,131 @@
+//! The source database: one read-only transaction, whose snapshot pg_dump shares, and the facts read from its catalog.
+
+use std::collections::BTreeMap;
+
+use quorate_shell::wire::Target;
+
+use crate::Error;
+use crate::session::Session;
+
+pub(crate) const SIDE: &str = "source";
+const OLDEST_VERSION: u32 = 10;
+
+/// The relations that pg_dump includes, as `c`, with their qualified names.
+const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, format('%I.%I', n.nspname, c.relname) AS name
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' AND NOT EXISTS
+        (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')) AS c";
+
+/// A table that stores rows. A partitioned table is copied through its partitions.
+pub(crate) struct Table {
+    pub(crate) oid: String,
+    /// Qualified and quoted, like the columns.
+    pub(crate) name: String,
+    pub(crate) columns: Vec<String>,
+    pub(crate) generated_columns: Vec<String>,
+    pub(crate) estimated_rows: i64,
+    /// Policies limit the rows that the connected role can read.
+    pub(crate) hides_rows: bool,
+}
+
+pub(crate) struct Sequence {
+    pub(crate) oid: String,
+    pub(crate) name: String,
+    pub(crate) last_value: String,
+    pub(crate) is_called: bool,
+}
+
+pub(crate) struct Source {
+    pub(crate) session: Session,
+    pub(crate) snapshot: String,
+    pub(crate) major_version: u32,
+    /// The database's name as pg_dump spells it.
+    pub(crate) quoted_name: String,
+    pub(crate) ctype: String,
+    /// The default collation, unless it sorts by bytes.
+    pub(crate) linguistic_collation: Option<String>,
+    pub(crate) has_standard_strings: bool,
+    /// The defaults of a new session, which may come from the server's configuration file.
+    pub(crate) isolation: String,
+    pub(crate) time_zone: String,
+    pub(crate) has_large_objects: bool,
+    pub(crate) tables: Vec<Table>,
+    pub(crate) sequences: Vec<Sequence>,
+}
+
+impl Source {
+    pub(crate) async fn open(from: &Target) -> Result<Source, Error> {
+        let mut session = Session::open(from, SIDE).await?;
+        let defaults = "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings'),
+            current_setting('default_transaction_isolation'), current_setting('TimeZone')";
+        let [version, standard_strings, isolation, time_zone] = session.row(defaults).await?;
+        let major_version = version.parse().unwrap_or(0) / 10_000;
+        if major_version < OLDEST_VERSION {
+            return Err(Error::Invalid(format!("the source must run PostgreSQL {OLDEST_VERSION} or later")));
+        }
+        session.apply_settings().await?;
+
+        // TRUNCATE and table rewrites ignore snapshots, so the locks come first. LOCK does not take the snapshot.
+        let names = session.rows(&format!("SELECT name FROM {RELATIONS} WHERE relkind IN ('r', 'p')")).await?;
+        let locks = names.iter().map(|[name]| format!("LOCK TABLE ONLY {name} IN ACCESS SHARE MODE;"));
+        session
+            .query(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; {}", String::from_iter(locks)))
+            .await?;
+        let [snapshot] = session.row("SELECT pg_export_snapshot()").await?;
+
+        // The catalog's columns for locales differ between versions, so the order itself is tested.
+        let database = "SELECT quote_ident(datname), datctype,
+                coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datcollate::text),
+                'B'::text < 'a'::text AND 'a c'::text < 'ab'::text, EXISTS (SELECT FROM pg_largeobject_metadata)
+            FROM pg_database d WHERE datname = current_database()";
+        let [quoted_name, ctype, collation, sorts_by_bytes, has_large_objects] = session.row(database).await?;
+        Ok(Source {
+            tables: read_tables(&mut session).await?,
+            sequences: read_sequences(&mut session).await?,
+            session,
+            snapshot,
+            major_version,
+            quoted_name,
+            ctype,
+            linguistic_collation: (sorts_by_bytes != "t").then_some(collation),
+            has_standard_strings: standard_strings == "on",
+            isolation,
+            time_zone,
+            has_large_objects: has_large_objects == "t",
+        })
+    }
+}
+
+async fn read_tables(session: &mut Session) -> Result<Vec<Table>, Error> {
+    // `attgenerated` exists from version 12.
+    let query = format!(
+        "SELECT c.oid, name, reltuples::int8, row_security_active(c.oid), quote_ident(attname),
+            to_jsonb(a) ->> 'attgenerated'
+        FROM {RELATIONS} LEFT JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+        WHERE relkind = 'r' ORDER BY attnum"
+    );
+    let mut tables = BTreeMap::new();
+    for [oid, name, estimate, hides_rows, column, generated] in session.rows(&query).await? {
+        let table = tables.entry(name.clone()).or_insert_with(|| Table {
+            oid,
+            name,
+            columns: Vec::new(),
+            generated_columns: Vec::new(),
+            estimated_rows: estimate.parse().unwrap_or(0),
+            hides_rows: hides_rows == "t",
+        });
+        let columns = if generated.is_empty() { &mut table.columns } else { &mut table.generated_columns };
+        columns.extend(Some(column).filter(|column| !column.is_empty()));
+    }
+    Ok(tables.into_values().collect())
+}
+
+/// Sequences ignore snapshots. Read after the snapshot, each is at or beyond every value in the copied rows.
+async fn read_sequences(session: &mut Session) -> Result<Vec<Sequence>, Error> {
+    let mut sequences = Vec::new();
+    for [oid, name] in session.rows(&format!("SELECT oid, name FROM {RELATIONS} WHERE relkind = 'S'")).await? {
+        let [last_value, is_called] = session.row(&format!("SELECT last_value, is_called FROM {name}")).await?;
+        sequences.push(Sequence { oid, name, last_value, is_called: is_called == "t" });
+    }
+    Ok(sequences)
+}
