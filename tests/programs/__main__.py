@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import functools
 import importlib
+import os
 import pkgutil
 import shutil
 import sys
@@ -41,6 +42,11 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("give --quorate BINARY or --postgres")
     arguments.unselected = set(known) - set(arguments.programs or known)
     arguments.programs = [name for name in known if name not in arguments.unselected]
+    # The recipe `migrate` runs Quorate's binary as a client, and needs a grid as its target.
+    if arguments.postgres:
+        arguments.programs = [name for name in arguments.programs if name != "migrate"]
+    else:
+        os.environ["PATH"] = os.pathsep.join([str(arguments.quorate.absolute().parent), os.environ["PATH"]])
     return arguments
 
 

@@ -64,6 +64,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
+    ("quorate-migrate", &["quorate-shell"], "a migration is a client of both databases"),
     ("quorate-torture", &["quorate-proto"], "the rig shares no logic with what it judges"),
     ("quorate-export", &[], "it is a SQL client like any other"),
     (
@@ -110,6 +111,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
             "quorate-management",
             "quorate-backup",
             "quorate-shell",
+            "quorate-migrate",
         ],
         "only the node joins the others",
     ),
