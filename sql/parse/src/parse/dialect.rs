@@ -182,9 +182,15 @@ impl Dialect for QuorateDialect {
         self.joins.get() > NESTED_JOINS_MAX || stacker::remaining_stack().is_some_and(|left| left < NESTED_JOIN_STACK)
     }
 
-    /// In `SELECT 1 FOR UPDATE` the library would take FOR for an alias.
+    /// After a select list without FROM, the library would take the first word of these clauses for an alias.
     fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
-        *keyword != Keyword::FOR && self.postgresql.is_column_alias(keyword, parser)
+        let begins_clause = match keyword {
+            Keyword::FOR => true,
+            Keyword::ON => parser.peek_keyword(Keyword::CONFLICT),
+            Keyword::WINDOW => super::is_word(parser.peek_nth_token_ref(1), "AS"),
+            _ => false,
+        };
+        !begins_clause && self.postgresql.is_column_alias(keyword, parser)
     }
 
     fn is_identifier_generating_function_name(&self, name: &Ident, _: &[ObjectNamePart]) -> bool {
@@ -409,6 +415,13 @@ mod tests {
         ] {
             let ours = Parser::parse_sql(&QuorateDialect::new(text.len()), text);
             assert_eq!(ours.unwrap(), Parser::parse_sql(&PostgreSqlDialect {}, text).unwrap(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_clause_may_follow_a_select_list_directly() {
+        for text in ["INSERT INTO t SELECT a, 1 ON CONFLICT (a) DO NOTHING", "SELECT count(*) OVER w WINDOW w AS ()"] {
+            assert!(crate::parse::parse(text).is_ok(), "{text}");
         }
     }
 
