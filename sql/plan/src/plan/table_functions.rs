@@ -95,7 +95,9 @@ impl Binder<'_> {
             _ => vec![arguments],
         };
         let collations = Vec::from_iter(calls.iter().map(|call| Collation::of_all(&call.values)));
-        let mut out_column = overloads(name).iter().find_map(|it| it.columns.first()?.name).map(str::to_owned);
+        // The named columns of `unnest(tsvector)` say nothing about `unnest` of an array.
+        let mut declarations = overloads(name).iter().filter(|it| it.columns.len() == 1);
+        let mut out_column = declarations.find_map(|it| it.columns.first()?.name).map(str::to_owned);
         let definitions = alias.map_or(&[][..], |alias| &alias.columns);
         let has_types = calls.len() == 1 && definitions.iter().any(|column| column.data_type.is_some());
         let columns = has_types.then(|| self.column_definitions(definitions)).transpose()?;

@@ -38,7 +38,9 @@ fn tsvector() {
 fn tsquery() {
     let ty = Extended::TsQuery.ty();
     check_encodings(&ty, |random| {
-        parse(&if random.random_ratio(1, 50) { String::new() } else { query(random, 4) }, &ty)
+        let text = if random.random_ratio(1, 50) { String::new() } else { query(random, 4) };
+        // As in PostgreSQL, `a & (b & c)` prints without parentheses, and so reads back as another tree.
+        parse(&show(&parse(&text, &ty)), &ty)
     });
 }
 
