@@ -262,6 +262,10 @@ impl Binder<'_> {
                 let (array, element) = self.series(start, arguments.values)?;
                 return Ok(Set { array, element });
             }
+            ("unnest", 1) if arguments.values[0].ty == Type::Unknown => {
+                return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, "function unnest(unknown) is not unique")
+                    .with_hint("Cast the argument to an array type or to tsvector."));
+            }
             ("unnest", 1) if arguments.values[0].ty.category() == crate::types::Category::Array => {
                 self.vector_as_array(arguments.values.remove(0))?
             }

@@ -1,6 +1,6 @@
 //! `ts_headline`: chooses the excerpts of a document that PostgreSQL 15 chooses, and marks the matching words.
 //!
-//! A cover is a range of tokens that satisfies the query. An excerpt is a cover that was cut or extended to a good length.
+//! A cover is a range of tokens that satisfies the query. An excerpt is a cover cut or extended to a good length.
 
 use std::cmp::Reverse;
 

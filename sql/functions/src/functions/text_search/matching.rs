@@ -1,6 +1,6 @@
 //! Decides whether a query matches a vector, or a range of the words of a document.
 //!
-//! Under a phrase operator, a subquery yields the positions at which its matches end. Elsewhere it yields a truth value.
+//! Under a phrase operator, a subquery yields the positions at which its matches end. Elsewhere it is true or false.
 
 use std::ops::RangeInclusive;
 
@@ -56,8 +56,8 @@ impl Spans {
     }
 }
 
-/// Evaluates a query. `occurs` and `positions` get a term and its ordinal. `positions` returns `None` if the term occurs
-/// at unknown positions; no phrase that depends on it matches.
+/// Evaluates a query. `occurs` and `positions` get a term and its ordinal. `positions` returns `None` if the term
+/// occurs at unknown positions; no phrase that depends on it matches.
 fn evaluate(
     query: &TsQuery,
     occurs: impl Fn(&Term, usize) -> bool,
