@@ -10,6 +10,7 @@
 pub mod aggregate;
 pub mod cast;
 pub mod logic;
+pub mod trigram;
 
 mod arithmetic;
 mod arrays;
@@ -45,6 +46,7 @@ mod sessions;
 mod sizes;
 mod strings;
 mod system;
+mod text_search;
 mod time_format;
 mod timetz;
 mod user_types;

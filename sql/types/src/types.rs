@@ -520,7 +520,7 @@ impl Type {
 
     /// Whether its values are [`NamedOid`](crate::extended::reg::NamedOid)s.
     pub fn is_named_oid(&self) -> bool {
-        self.extended().is_some() && self.category() == Category::Numeric
+        self.extended().is_some_and(|kind| kind != Extended::Regconfig) && self.category() == Category::Numeric
     }
 
     /// The extended type that it is, if any.

@@ -37,5 +37,7 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::ordered_set::DEFINITIONS,
     super::ranges::DEFINITIONS,
     super::reg::DEFINITIONS,
+    super::text_search::DEFINITIONS,
     super::timetz::DEFINITIONS,
+    super::trigram::DEFINITIONS,
 ];

@@ -8,6 +8,7 @@ pub mod network;
 pub mod range;
 pub mod refcursor;
 pub mod reg;
+pub mod text_search;
 pub mod tid;
 pub mod timetz;
 
@@ -118,6 +119,7 @@ const CODECS: &[Codecs] = &[
     citext::CODECS,
     tid::CODECS,
     refcursor::CODECS,
+    text_search::CODECS,
 ];
 
 /// The codec of an extended type or an enum.

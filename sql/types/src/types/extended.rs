@@ -68,6 +68,9 @@ extended_types! {
     Citext 12000 12001 String -1 ["citext"];
     Tid 27 1010 User 6 ["tid"];
     Refcursor 1790 2201 User -1 ["refcursor"];
+    TsVector 3614 3643 User -1 ["tsvector"];
+    TsQuery 3615 3645 User -1 ["tsquery"];
+    Regconfig 3734 3735 Numeric 4 ["regconfig"];
 }
 
 impl Extended {
