@@ -47,6 +47,7 @@ mod sessions;
 mod sizes;
 mod strings;
 mod system;
+mod text_search;
 mod time_format;
 mod timetz;
 mod user_types;
