@@ -46,7 +46,7 @@ def parse_arguments() -> argparse.Namespace:
     arguments.unselected = set(known) - set(arguments.programs or known)
     arguments.programs = [name for name in known if name not in arguments.unselected]
     # The recipe `migrate` runs Quorate's binary as a client, and needs a grid as its target.
-    if arguments.postgres:
+    if arguments.postgres or arguments.round_trip:
         arguments.programs = [name for name in arguments.programs if name != "migrate"]
     else:
         os.environ["PATH"] = os.pathsep.join([str(arguments.quorate.absolute().parent), os.environ["PATH"]])
