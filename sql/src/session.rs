@@ -297,6 +297,12 @@ impl Session {
 
     /// Makes a `regclass` that goes out as text the name of its relation.
     pub fn name_object(&self, ty: &Type, value: &mut Value) {
+        if let (Value::Array(array), Some(element)) = (&*value, ty.element()) {
+            let mut names = array.values().to_vec();
+            names.iter_mut().for_each(|name| self.name_object(element, name));
+            let named = crate::value::Array::with_dimensions(element.clone(), names, array.dimensions().into_owned());
+            named.into_iter().for_each(|named| *value = named.into());
+        }
         let Value::Oid(oid) = *value else { return };
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.surroundings().context(&catalog, self.now());

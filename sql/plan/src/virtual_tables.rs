@@ -1,19 +1,24 @@
 //! Tables of the system that are worked out from the catalog and the session: `pg_catalog` and `information_schema`.
 //!
-//! Every table is a [`Definition`]: its columns are those of PostgreSQL 15 with types that exist here (`regproc` is `name`, `int2vector` is
-//! `smallint[]`, `oidvector` is `oid[]`, `xid` is `oid`, `aclitem[]` is `text[]`, `pg_node_tree` is `text`). Tables about things that do
-//! not exist here, such as partitions and rules, are there without rows, so that the queries of tools get an answer.
+//! Every table is a [`Definition`]. Its columns are those of PostgreSQL 15, with types that exist here: `xid` is `oid`,
+//! `aclitem[]` is `text[]`, and `pg_node_tree` is `text`. Tables about things that cannot exist here, such as foreign
+//! servers, have no rows.
 //!
 //! A table that grows with the catalog declares lookup columns, through which a query builds only the rows of a few
 //! objects ([`Selection`]).
 
 mod activity;
+mod casts;
 mod collations;
 mod constraints;
 mod dependencies;
 mod empty;
+mod extension_members;
+mod index_statistics;
 mod indexes;
 mod information_schema;
+mod markers;
+mod operators;
 mod policies;
 mod procedures;
 mod relations;
@@ -34,13 +39,14 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use markers::{Marker, split_marker};
 pub use resolve::{Resolved, relation_name, resolve, search};
 pub(crate) use selection::Key;
 pub use selection::Selection;
 pub use server::operator_class_name;
 
 use crate::board::Lock;
-use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table};
+use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
@@ -95,7 +101,11 @@ pub fn rows_built() -> usize {
 
 /// A table of the system.
 #[derive(Clone, Copy)]
-pub struct VirtualTable(&'static Definition);
+pub struct VirtualTable(
+    &'static Definition,
+    /// Its OID in `pg_class`.
+    u32,
+);
 
 impl std::fmt::Debug for VirtualTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -152,6 +162,17 @@ impl Sources<'_> {
     fn acl_items(&self, acl: Option<&Acl>, of: Result<ObjectKind, usize>) -> Value {
         let items = acl.map(|acl| acl.items(self.owner(Some(acl)).1, of)).filter(|items| !items.is_empty());
         items.map_or(Value::Null, |items| array(Type::Text, items.into_iter().map(Value::from)))
+    }
+
+    /// The items of an object on which PUBLIC starts with privileges, so that NULL cannot stand for "none granted".
+    /// PostgreSQL lists PUBLIC first, except on schemas.
+    fn explicit_acl_items(acl: &Acl, owner: &str, kind: ObjectKind) -> Value {
+        let mut items = acl.items(owner, Ok(kind));
+        if items.is_empty() {
+            items.push(format!("{0}={1}/{0}", crate::keywords::quote_ident(owner), kind.privileges().letters()));
+        }
+        items.sort_by_key(|item| kind == ObjectKind::Schema || !item.starts_with('='));
+        text_array(items)
     }
 
     /// `None` as long as it is as in any database; that of another one is not known here.
@@ -212,6 +233,9 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         sequences::TABLES,
         dependencies::TABLES,
         types::TABLES,
+        casts::TABLES,
+        operators::TABLES,
+        index_statistics::TABLES,
         collations::TABLES,
         user_types::TABLES,
         procedures::TABLES,
@@ -230,6 +254,18 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
 }
 
 impl Definition {
+    /// The OID in `tableoid`, in columns such as `pg_depend.classid`, and from a cast of its name to `regclass`. Clients
+    /// have PostgreSQL's OIDs compiled in.
+    fn class(&self) -> u32 {
+        if self.oid < oids::FIRST_USER_OBJECT { self.oid } else { oids::system_table(self.oid) }
+    }
+
+    /// The OID in `pg_class`. A relation from before feature level 3 may have taken [`Definition::class`].
+    fn relation_oid(&self, catalog: &Catalog) -> u32 {
+        let is_taken = catalog.relation_address(self.class()).is_some();
+        if is_taken { oids::system_table(self.oid) } else { self.class() }
+    }
+
     fn columns(&self) -> impl Iterator<Item = (&'static str, Type)> {
         self.columns.split(',').filter_map(|column| {
             let (name, ty) = column.trim().split_once(' ')?;
@@ -253,7 +289,12 @@ impl VirtualTable {
             return None;
         }
         let found = definitions().find(|table| table.schema == schema && table.name == name);
-        found.map(VirtualTable)
+        found.map(|table| VirtualTable(table, table.class()))
+    }
+
+    /// The value of its column `tableoid`.
+    pub fn class(&self) -> u32 {
+        self.0.class()
     }
 
     /// The schema it is in.
@@ -383,7 +424,9 @@ mod tests {
         for table in definitions() {
             let columns: Vec<(&str, Type)> = table.columns().collect();
             assert_eq!(columns.len(), table.columns.split(',').filter(|column| !column.trim().is_empty()).count());
-            for row in VirtualTable(table).rows(&sources, &Vec::from_iter(0..columns.len())).expect(table.name) {
+            for row in
+                VirtualTable(table, table.oid).rows(&sources, &Vec::from_iter(0..columns.len())).expect(table.name)
+            {
                 assert_eq!(row.len(), columns.len(), "{}", table.name);
                 for (value, (column, ty)) in row.iter().zip(&columns) {
                     assert!(fits(value, ty), "{}.{column} is {ty}, not {value:?}", table.name);
@@ -413,5 +456,16 @@ mod tests {
             assert_eq!(relation_name(&catalog, oid), Some((schema, name.to_owned())));
         }
         assert_eq!(relation_oid(&catalog, Some("pg_catalog"), "t"), None);
+    }
+
+    #[test]
+    fn an_old_table_keeps_the_oid_of_a_system_catalog() {
+        let catalog = Catalog::new(1, [Description::Table(table(1259, "t"))]);
+        let context = test_context();
+        let path = context.search_path().expect("the grid is open");
+        let system = resolve(&catalog, &path, None, "pg_class").expect("it is built in");
+        assert_eq!(system.regclass(), 1259);
+        assert_eq!(relation_name(&catalog, system.oid()), Some(("pg_catalog", "pg_class".to_owned())));
+        assert_eq!(relation_name(&catalog, 1259), Some(("public", "t".to_owned())));
     }
 }

@@ -292,7 +292,7 @@ impl EvalContext for StatementContext {
         let mut parts = stored::name_parts(without_database(name, self.database())?);
         let (relation, schema, path) = (parts.pop().unwrap_or_default(), parts.pop(), self.search_path()?);
         path.require_usage(&self.catalog, schema.as_deref())?;
-        Ok(virtual_tables::resolve(&self.catalog, &path, schema.as_deref(), &relation).map(Resolved::oid))
+        Ok(virtual_tables::resolve(&self.catalog, &path, schema.as_deref(), &relation).map(Resolved::regclass))
     }
 
     fn relation_name(&self, oid: u32) -> Option<String> {

@@ -55,8 +55,7 @@ pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: 
         format!("{shown}{class}{order}")
     });
     format!(
-        "CREATE {}{}INDEX {} ON {} USING btree ({}){}{}{}",
-        word(index.global, "GLOBAL "),
+        "CREATE {}INDEX {} ON {} USING btree ({}){}{}{}",
         word(index.unique, "UNIQUE "),
         quote_ident(&index.name),
         table_name(table, omits_schema),

@@ -1,7 +1,8 @@
 //! The OIDs of what has no number in the stored catalog.
 //!
 //! The OID of a table, a sequence or an index is its id for life, counted upwards and far below 2²⁸. What belongs to it has the same number in a range of its own,
-//! so that it is stable and clashes with nothing; so have the tables of the system, whose numbers in PostgreSQL could be those of tables.
+//! so that it is stable and clashes with nothing. System tables have PostgreSQL's OIDs, and a second one in a range of
+//! their own for a database in which an older relation has the first.
 //! Types, schemas, access methods and collations have PostgreSQL's numbers: each is looked up in a catalog of its own.
 
 /// The schema `public`.
@@ -12,6 +13,10 @@ pub const PG_CATALOG: u32 = 11;
 pub const INFORMATION_SCHEMA: u32 = 13000;
 /// PostgreSQL's first superuser, who owns what has no owner.
 pub const USER: u32 = 10;
+/// The role `pg_database_owner`, which stands for the owner of the current database.
+pub const DATABASE_OWNER: u32 = 6171;
+/// The name of the role [`DATABASE_OWNER`].
+pub const DATABASE_OWNER_NAME: &str = "pg_database_owner";
 /// The database.
 pub const DATABASE: u32 = 1;
 /// The tablespace `pg_default`.
@@ -85,7 +90,7 @@ pub fn row_array_type(table: u32) -> u32 {
     ROW_ARRAY_TYPES | table
 }
 
-/// A table of the system, by its OID in PostgreSQL.
+/// The second OID of a system table, by its OID in PostgreSQL.
 pub fn system_table(oid: u32) -> u32 {
     SYSTEM_TABLES | oid
 }

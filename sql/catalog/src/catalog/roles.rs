@@ -236,6 +236,7 @@ impl Rights {
 
     pub fn name_of(&self, oid: u32) -> Option<&str> {
         let role = self.roles.all.iter().find(|(_, role)| role.oid == oid).map(|(name, _)| name.as_str());
+        let role = role.or((oid == oids::DATABASE_OWNER).then_some(oids::DATABASE_OWNER_NAME));
         role.or((oid == oids::USER).then(|| self.first_superuser()))
     }
 

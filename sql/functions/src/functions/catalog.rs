@@ -122,7 +122,12 @@ pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
 pub(super) fn column_comment(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let comment = || {
         let number = usize::try_from(a[1].as_i64()?).ok()?;
-        table(context, Some(oid(&a[0])))?.comments.get(&number.checked_sub(1).map_or(Part::Whole, Part::Column))
+        context
+            .catalog()?
+            .object(oid(&a[0]))?
+            .shape()?
+            .comments
+            .get(&number.checked_sub(1).map_or(Part::Whole, Part::Column))
     };
     Ok(comment().map(String::as_str).into())
 }

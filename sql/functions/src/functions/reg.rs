@@ -1,9 +1,10 @@
-//! Casts between names, OIDs and the alias types `regproc`, `regprocedure`, `regnamespace` and `regrole`, and from the
-//! vector types to arrays.
+//! Casts between names, OIDs and the alias types such as `regproc` and `regrole`, and from the vector types to arrays.
+
+use std::sync::LazyLock;
 
 use super::cast::CastContext::{Assignment, Explicit, Implicit};
 use super::registry::definition::{Definition, cast, function, typed};
-use super::{FunctionSig, Procedure, overloads, procedure_by_oid};
+use super::{Declared, FunctionSig, ListedOperator, Procedure, Pseudo, listed_operators, overloads, procedure_by_oid};
 use crate::catalog::{no_schema, oids};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -44,20 +45,17 @@ macro_rules! definitions {
     };
 }
 
-pub(super) const DEFINITIONS: &[Definition] = definitions!("regproc" "regprocedure" "regnamespace" "regrole");
+pub(super) const DEFINITIONS: &[Definition] =
+    definitions!("regproc" "regprocedure" "regoperator" "regnamespace" "regrole");
 
 const CSTRING: u32 = 2275;
 const INTERNAL: u32 = 2281;
 
+/// The names and OIDs of the pseudo-types that only built-in functions have in their signatures.
+pub const SUPPORT_TYPES: [(&str, u32); 3] = [("cstring", CSTRING), ("any", 2276), ("internal", INTERNAL)];
+
 /// Support functions that the catalog refers to, besides those that [`io_function`] names.
-const HANDLERS: &[&str] = &[
-    "array_subscript_handler",
-    "jsonb_subscript_handler",
-    "heap_tableam_handler",
-    "bthandler",
-    "domain_in",
-    "domain_recv",
-];
+const HANDLERS: &[&str] = &["array_subscript_handler", "jsonb_subscript_handler", "heap_tableam_handler", "bthandler"];
 
 /// The name of a type's `in`, `out`, `recv` or `send` function in PostgreSQL.
 pub fn io_function(ty: &Type, suffix: &str) -> String {
@@ -86,11 +84,45 @@ pub fn support_function(name: &str) -> Value {
     Value::of(NamedOid { kind: Extended::Regproc, oid, name: name.to_owned() })
 }
 
-fn support_functions() -> impl Iterator<Item = String> {
-    let of_type = |ty: Type| ["in", "out", "recv", "send"].map(|suffix| io_function(&ty, suffix));
-    let of_enums =
-        ["enum_in", "enum_out", "enum_recv", "enum_send"].iter().chain(HANDLERS).map(|name| (*name).to_owned());
-    Type::built_in().chain([Type::Text.array()]).flat_map(of_type).chain(of_enums)
+/// A function that the catalog refers to, and that SQL cannot call.
+#[derive(Clone, Debug)]
+pub struct SupportFunction {
+    /// Its OID, which depends only on its name.
+    pub oid: u32,
+    /// Its name in PostgreSQL.
+    pub name: String,
+    /// The OID of its first parameter's type.
+    pub parameter: u32,
+    /// The OID of its result's type.
+    pub result: u32,
+}
+
+/// All support functions, in the order of their OIDs.
+pub fn support_functions() -> &'static [SupportFunction] {
+    static ALL: LazyLock<Vec<SupportFunction>> = LazyLock::new(|| {
+        let pseudo = |pseudo| Declared::Pseudo(pseudo).oid();
+        let mut all = Vec::new();
+        let mut add = |name: String, parameter, result| {
+            all.push(SupportFunction { oid: oids::function(name.as_bytes()), name, parameter, result });
+        };
+        let mut add_io = |name: &dyn Fn(&str) -> String, ty| {
+            add(name("in"), CSTRING, ty);
+            add(name("out"), ty, CSTRING);
+            add(name("recv"), INTERNAL, ty);
+            add(name("send"), ty, Type::Bytea.oid());
+        };
+        for (prefix, ty) in [("array", Pseudo::Array), ("enum", Pseudo::Enum), ("range", Pseudo::Range)] {
+            add_io(&|suffix| format!("{prefix}_{suffix}"), pseudo(ty));
+        }
+        Type::built_in().for_each(|ty| add_io(&|suffix| io_function(&ty, suffix), ty.oid()));
+        add("domain_in".to_owned(), CSTRING, pseudo(Pseudo::Any));
+        add("domain_recv".to_owned(), INTERNAL, pseudo(Pseudo::Any));
+        HANDLERS.iter().for_each(|name| add((*name).to_owned(), INTERNAL, INTERNAL));
+        all.sort_by_key(|function| function.oid);
+        all.dedup_by_key(|function| function.oid);
+        all
+    });
+    &ALL
 }
 
 fn oid_of(value: &Value) -> Result<u32, Error> {
@@ -99,24 +131,55 @@ fn oid_of(value: &Value) -> Result<u32, Error> {
 
 fn from_oid(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Error> {
     let (kind, oid) = (to.extended().ok_or_else(|| mismatch("an OID alias", value))?, oid_of(value)?);
+    Ok(Value::of(NamedOid { kind, oid, name: name_of(context, kind, oid)?.unwrap_or_default() }))
+}
+
+fn type_name(context: Context<'_>, oid: u32) -> String {
+    super::user_type_name(context, oid).unwrap_or_else(|| super::format_type(oid, None))
+}
+
+fn operator_signature(context: Context<'_>, operator: &ListedOperator) -> String {
+    let left = if operator.left == 0 { "NONE".to_owned() } else { type_name(context, operator.left) };
+    format!("{}({left},{})", operator.name, type_name(context, operator.right))
+}
+
+fn operator_oid(context: Context<'_>, written: &str) -> Result<u32, Error> {
+    let parts = written.strip_suffix(')').and_then(|call| call.split_once('('));
+    let Some((name, (left, right))) = parts.and_then(|(name, types)| Some((name.trim(), types.split_once(',')?)))
+    else {
+        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "expected an operator with two operand types")
+            .with_hint("Write NONE for the missing operand of a prefix operator."));
+    };
+    let left = if left.trim().eq_ignore_ascii_case("none") { 0 } else { argument_oid(context, left)? };
+    let wanted = (name.strip_prefix("pg_catalog.").unwrap_or(name), left, argument_oid(context, right)?);
+    let found = listed_operators().iter().find(|it| (it.name, it.left, it.right) == wanted);
+    found
+        .map(ListedOperator::oid)
+        .ok_or_else(|| Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {written}")))
+}
+
+/// The name that an OID alias type prints.
+pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<Option<String>, Error> {
     let signature = |procedure: &Procedure| {
         let types: Vec<String> = procedure.parameters.iter().map(|parameter| parameter.ty.to_string()).collect();
         format!("{}({})", procedure.name, types.join(","))
     };
     let routine = context.catalog().and_then(|catalog| catalog.routine(oid));
-    let name = match (kind, procedure_by_oid(oid)) {
+    Ok(match (kind, procedure_by_oid(oid)) {
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
+        (Extended::Regoperator, _) => {
+            listed_operators().iter().find(|it| it.oid() == oid).map(|it| operator_signature(context, it))
+        }
         (Extended::Regprocedure, Some(procedure)) => Some(signature(procedure)),
         (_, Some(procedure)) if overloads(procedure.name).len() > 1 => Some(format!("pg_catalog.{}", procedure.name)),
         (_, Some(procedure)) => Some(procedure.name.to_owned()),
         (_, None) => match routine {
             Some(routine) if kind == Extended::Regprocedure => Some(super::routine_signature(context, routine)?),
             Some(routine) => Some(super::routines::unique_name(context, routine)?),
-            None => support_functions().find(|name| oids::function(name.as_bytes()) == oid),
+            None => support_functions().iter().find(|it| it.oid == oid).map(|it| it.name.clone()),
         },
-    };
-    Ok(Value::of(NamedOid { kind, oid, name: name.unwrap_or_default() }))
+    })
 }
 
 fn unquoted(name: &str) -> String {
@@ -135,6 +198,8 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
             let name = unquoted(written);
             context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| no_schema(&name))?
         }
+        (_, Some(Extended::Regoperator)) => operator_oid(context, written)?,
+        (_, Some(Extended::Regrole)) if unquoted(written) == oids::DATABASE_OWNER_NAME => oids::DATABASE_OWNER,
         (_, Some(Extended::Regrole)) => {
             let (rights, name) = (context.rights()?, unquoted(written));
             let (oid, shown) = rights.shown(Some(&name));
@@ -157,13 +222,8 @@ fn argument_oid(context: Context<'_>, written: &str) -> Result<u32, Error> {
 
 /// Support functions are not overloaded, so the first of the argument types decides whether a signature fits.
 fn is_support_function(name: &str, types: Option<&[u32]>) -> bool {
-    let fits = |types: &[u32]| match types {
-        [CSTRING, ..] => name.ends_with("in"),
-        [INTERNAL, ..] => name.ends_with("recv") || name.ends_with("handler"),
-        [_] => name.ends_with("out") || name.ends_with("send"),
-        _ => false,
-    };
-    types.is_none_or(fits) && support_functions().any(|support| support == name)
+    let fits = |it: &SupportFunction| types.is_none_or(|types| types.first() == Some(&it.parameter));
+    support_functions().iter().any(|it| it.name == name && fits(it))
 }
 
 pub(super) fn function_oid(context: Context<'_>, written: &str, with_types: bool) -> Result<u32, Error> {

@@ -18,7 +18,10 @@ pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
         Some(Type::Extended(crate::types::Extended::Bit, None)) if modifier.is_some() => "\"bit\"".to_owned(),
         Some(ty) => ty.to_string(),
         None if oid == 0 => "-".to_owned(),
-        None => crate::parse::ddl::PseudoType::from_oid(oid).map_or("???", |pseudo| pseudo.name()).to_owned(),
+        None => match super::SUPPORT_TYPES.into_iter().find(|(_, known)| *known == oid) {
+            Some((name, _)) => quote_ident(name),
+            None => crate::parse::ddl::PseudoType::from_oid(oid).map_or("???", |pseudo| pseudo.name()).to_owned(),
+        },
     }
 }
 

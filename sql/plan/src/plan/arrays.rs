@@ -72,6 +72,17 @@ fn slice(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
     Ok(slice_bounds(&a[1..]).map(|bounds| array.slice(&bounds)).transpose()?.into())
 }
 
+/// A `name` is also an array of 64 bytes from subscript 0, padded with zeros.
+fn name_byte(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
+    let index = a[1].as_i64().and_then(|index| usize::try_from(index).ok()).filter(|index| *index < 64);
+    let byte = |index: usize| match a[0].as_str().unwrap_or_default().as_bytes().get(index) {
+        None => String::new(),
+        Some(byte) if byte.is_ascii() => char::from(*byte).to_string(),
+        Some(byte) => format!("\\{byte:03o}"),
+    };
+    Ok(index.map(byte).into())
+}
+
 impl Binder<'_> {
     /// `ARRAY[…]`. `cast_to` is the type of a cast directly around it, which the caller applies.
     pub(super) fn array(&mut self, array: &ast::Array, cast_to: Option<&Type>) -> Result<Typed, Error> {
@@ -147,6 +158,10 @@ impl Binder<'_> {
             let (path, _) = self.jsonb_path(written)?;
             let op = BinaryOp::from_symbol("#>").expect("the symbol is short enough");
             return self.binary(op, container, path);
+        }
+        if let (Type::Name, [ast::Subscript::Index { index }]) = (&container.ty, written) {
+            let arguments = vec![container, self.array_subscript(index)?];
+            return Ok(call("name_subscript", arguments, Type::InternalChar, Body::Code(name_byte)));
         }
         let array = self.vector_as_array(container)?;
         let element_type = array.ty.element().ok_or_else(|| not_subscriptable(&array.ty))?.clone();

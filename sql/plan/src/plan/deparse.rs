@@ -12,9 +12,10 @@ use super::name_scope::Clause;
 use super::operators::{binary_operator, like_operator, unnested};
 use super::records::row_items;
 use super::views::print::Layout;
-use crate::catalog::Table;
+use crate::catalog::definition::qualified_name;
+use crate::catalog::{Extension, Table};
 use crate::format::{FormatSettings, decode_text, to_text};
-use crate::functions::{BinaryOp, resolve_binary};
+use crate::functions::{BinaryOp, listed_operators, overloads, resolve_binary};
 use crate::keywords::quote_ident;
 use crate::parse::{fold, parse_expression};
 use crate::types::{Category, Type};
@@ -98,6 +99,12 @@ fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
 fn type_name(binder: &Binder<'_>, ty: &Type) -> String {
     // Without quotes, `bit` means `bit(1)`.
     if *ty == crate::types::Extended::Bit.ty() { "\"bit\"".to_owned() } else { binder.visible_type_name(ty) }
+}
+
+/// The extension that provides the overload of a function for these argument types.
+fn extension_of_call(name: &str, arguments: &[Type]) -> Option<&'static str> {
+    let types = || arguments.iter().map(Type::oid);
+    overloads(name).iter().find(|it| it.parameters.iter().map(|parameter| parameter.ty.oid()).eq(types()))?.extension()
 }
 
 /// The type that PostgreSQL's operators take for values of this one.
@@ -244,8 +251,10 @@ impl Printer<'_> {
                 E::AnyOp { left, compare_op, right, .. } | E::AllOp { left, compare_op, right },
                 Expr::Quantified(any),
             ) => {
+                let extension = Extension::of_type(&self.bind(left)?.ty).and(Extension::of_type(&self.bind(right)?.ty));
+                let symbol = self.operator_name(binary_operator(compare_op).ok()?.symbol(), extension);
                 let (left, right) = (self.operand(left, Rank::Atom)?, self.operand(right, Rank::Loose)?);
-                (format!("{left} {compare_op} {} ({right})", if any.all { "ALL" } else { "ANY" }), Rank::Loose)
+                (format!("{left} {symbol} {} ({right})", if any.all { "ALL" } else { "ANY" }), Rank::Loose)
             }
             (E::Array(array), _) => self.array(&array.elem, ty.element()?)?,
             (E::UnaryOp { op: UnaryOperator::Not, expr }, _) => {
@@ -283,7 +292,23 @@ impl Printer<'_> {
             BinaryOp::Multiply | BinaryOp::Divide | BinaryOp::Modulo => (Rank::Product, Rank::Product, Rank::Atom),
             _ => (Rank::Operator, Rank::Atom, Rank::Atom),
         };
-        Some((format!("{} {} {}", self.within(left, on_left), op.symbol(), self.within(right, on_right)), rank))
+        let operands = (op.symbol(), function.left.oid(), function.right.oid());
+        let listed = listed_operators().iter().find(|it| (it.name, it.left, it.right) == operands);
+        let symbol = self.operator_name(op.symbol(), listed.and_then(|it| it.extension));
+        Some((format!("{} {symbol} {}", self.within(left, on_left), self.within(right, on_right)), rank))
+    }
+
+    /// The schema of an extension, unless the search path includes it.
+    fn hidden_schema(&self, extension: Option<&str>) -> Option<String> {
+        let schema = self.binder.catalog.extension(extension?)?.schema_name();
+        let path = self.binder.context.search_path().ok()?.effective(self.binder.catalog, true);
+        (!path.iter().any(|searched| searched == schema)).then(|| schema.to_owned())
+    }
+
+    /// Without its schema, PostgreSQL would take an extension's operator for the one on `text`.
+    fn operator_name(&self, symbol: &str, extension: Option<&str>) -> String {
+        self.hidden_schema(extension)
+            .map_or_else(|| symbol.to_owned(), |schema| format!("OPERATOR({}.{symbol})", quote_ident(&schema)))
     }
 
     /// IS DISTINCT FROM. PostgreSQL compares two row constructors field by field.
@@ -324,10 +349,9 @@ impl Printer<'_> {
             array = self.cast(array, &Type::Array(Box::new(compared.clone())));
         }
         let operand = self.converted(operand, &compared)?;
-        Some((
-            format!("{} {} ({})", self.within(operand, Rank::Atom), if negated { "<> ALL" } else { "= ANY" }, array.0),
-            Rank::Loose,
-        ))
+        let (symbol, quantifier) = if negated { ("<>", "ALL") } else { ("=", "ANY") };
+        let symbol = self.operator_name(symbol, Extension::of_type(&compared));
+        Some((format!("{} {symbol} {quantifier} ({})", self.within(operand, Rank::Atom), array.0), Rank::Loose))
     }
 
     fn call(&mut self, call: &ast::Function, bound: &Expr, result: &Type) -> Option<String> {
@@ -347,7 +371,9 @@ impl Printer<'_> {
         Some(match bound {
             // In an ICU collation these two are bound as a function of one sort key.
             Expr::Function(function, _) if !matches!(&name[..], "greatest" | "least") => {
-                format!("{}({})", quote_ident(&name), self.list(arguments.zip(&function.arguments))?)
+                let schema = self.hidden_schema(extension_of_call(&name, &function.arguments));
+                let name = schema.map_or_else(|| quote_ident(&name), |schema| qualified_name(&schema, &name));
+                format!("{name}({})", self.list(arguments.zip(&function.arguments))?)
             }
             _ => format!("{}({})", name.to_uppercase(), self.list(arguments.zip(std::iter::repeat(result)))?),
         })

@@ -58,6 +58,8 @@ pub struct Relation {
     pub named: Option<super::needs::Named>,
     /// Its columns have the names that stored text knows. Those that were added to the table later have none.
     pub is_pinned: bool,
+    /// The `tableoid` of a system table.
+    pub system_oid: Option<u32>,
     /// Set if it is a view that is written or locked. `columns` are then those of the base table, without names.
     pub overlay: Option<super::views::written::Overlay>,
 }

@@ -52,7 +52,8 @@ impl Level {
     }
 
     fn tableoid(&mut self, relation: usize) -> Typed {
-        let mut oid = Expr::Constant(Value::Oid(self.relations[relation].table));
+        let mut oid =
+            Expr::Constant(Value::Oid(self.relations[relation].system_oid.unwrap_or(self.relations[relation].table)));
         if self.nullable.contains(&relation) {
             let branches = vec![(Expr::Column(self.presence_place(relation)), oid)];
             oid = Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) };
@@ -79,7 +80,7 @@ impl Binder<'_> {
         let is_candidate = |at: &usize| {
             let relation = &level.relations[*at];
             let is_view = self.catalog.table_by_id(relation.table).is_some_and(|table| !table.has_storage());
-            relation.named.is_some()
+            (relation.named.is_some() || (name == "tableoid" && relation.system_oid.is_some()))
                 && !is_view
                 && !level.is_behind_alias(*at)
                 && alias.is_none_or(|alias| relation.alias == *alias)

@@ -25,7 +25,9 @@ fn constraints<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Co
 
 /// Only `pg_constraint` lists constraint triggers.
 fn with_triggers<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
-    sources.tables().flat_map(|table| table.constraints().map(move |constraint| (&**table, constraint)))
+    // The key of a materialized view is only an index in PostgreSQL's terms.
+    let tables = sources.tables().filter(|table| !table.view.as_ref().is_some_and(|view| view.is_materialized));
+    tables.flat_map(|table| table.constraints().map(move |constraint| (&**table, constraint)))
 }
 
 fn all<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {

@@ -1,12 +1,14 @@
 //! `pg_depend`, `pg_shdepend` and `pg_description`, which identify objects and their parts in the same way.
 
 use super::constraints::CONSTRAINT;
+use super::extension_members::members;
+use super::markers::Marker;
 use super::relations::{CLASS, DEFAULTS};
 use super::schemas::NAMESPACE;
 use super::types::TYPE;
 use super::user_types::EXTENSION;
 use super::{Definition, Sources, system_table};
-use crate::catalog::{Address, Catalog, Dependency, DependencyKind, Object, Part, oids};
+use crate::catalog::{Address, Catalog, CatalogType, Dependency, DependencyKind, Object, Part, TypeKind, oids};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&DEPEND, &SHARED_DEPEND, &DESCRIPTION];
@@ -35,7 +37,7 @@ fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
         (Part::Index(oid), _) => (&CLASS, oid, 0),
         (Part::Constraint(id), _) => (&CONSTRAINT, oids::constraint(id), 0),
     };
-    Identity { class: oids::system_table(table.oid), oid, column }
+    Identity { class: table.class(), oid, column }
 }
 
 /// Leaves out a policy's use of a table if it also uses one of the table's columns, as PostgreSQL does.
@@ -51,7 +53,29 @@ fn without_implied(edges: impl IntoIterator<Item = Dependency>) -> Vec<Dependenc
     edges
 }
 
-fn dependencies(sources: &Sources<'_>) -> impl Iterator<Item = (Identity, Identity, DependencyKind)> {
+/// A row of `pg_depend`: the dependent, the referenced object, and `deptype`.
+type Edge = (Identity, Identity, &'static str);
+
+fn whole(table: &Definition, oid: u32) -> Identity {
+    Identity { class: table.class(), oid, column: 0 }
+}
+
+/// The edges between the rows that one object has in `pg_class` and `pg_type`.
+fn internal_edges(object: &Object) -> Vec<Edge> {
+    let Some(ty) = CatalogType::of(object) else { return Vec::new() };
+    let mut edges = vec![(whole(&TYPE, ty.array().oid()), whole(&TYPE, ty.oid()), "i")];
+    match object {
+        Object::Table(table) => edges.push((whole(&TYPE, ty.oid()), whole(&CLASS, table.id), "i")),
+        Object::Type(definition) if definition.kind == TypeKind::Composite => {
+            edges.push((whole(&CLASS, ty.oid()), whole(&TYPE, ty.oid()), "i"));
+        }
+        Object::Type(_) => {}
+        _ => edges.clear(),
+    }
+    edges
+}
+
+fn dependencies<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = Edge> + 'a {
     let catalog = sources.catalog;
     // PostgreSQL's identity columns have no default.
     let is_shown = |edge: &Dependency| match (edge.dependent.part, catalog.table_by_id(edge.dependent.object)) {
@@ -59,7 +83,16 @@ fn dependencies(sources: &Sources<'_>) -> impl Iterator<Item = (Identity, Identi
         _ => true,
     };
     let edges = sources.objects().flat_map(|object| without_implied(catalog.dependencies(object))).filter(is_shown);
-    edges.map(|edge| (identity(catalog, edge.dependent), identity(catalog, edge.referenced), edge.kind))
+    let edges = edges.map(|edge| {
+        let kind = match edge.kind {
+            DependencyKind::Normal => "n",
+            DependencyKind::Automatic => "a",
+            DependencyKind::Internal => "i",
+        };
+        (identity(catalog, edge.dependent), identity(catalog, edge.referenced), kind)
+    });
+    let members = members(sources).map(|(it, extension)| (whole(it.class, it.oid), whole(&EXTENSION, extension), "e"));
+    edges.chain(sources.objects().flat_map(internal_edges)).chain(members)
 }
 
 system_table! {
@@ -72,11 +105,7 @@ system_table! {
         "refclassid" "oid" = Value::Oid(referenced.class);
         "refobjid" "oid" by ReferencedOid = Value::Oid(referenced.oid);
         "refobjsubid" "int4" = referenced.column;
-        "deptype" "char" = match kind {
-            DependencyKind::Normal => "n",
-            DependencyKind::Automatic => "a",
-            DependencyKind::Internal => "i",
-        };
+        "deptype" "char" = kind;
     }
 }
 
@@ -103,17 +132,24 @@ system_table! {
         "classid" "oid" = Value::Oid(object.class);
         "objid" "oid" = Value::Oid(object.oid);
         "objsubid" "int4" = object.column;
-        "refclassid" "oid" = Value::Oid(oids::system_table(super::roles::AUTHID.oid));
+        "refclassid" "oid" = Value::Oid(super::roles::AUTHID.class());
         "refobjid" "oid" = Value::Oid(role);
         "deptype" "char" = kind;
     }
 }
 
-fn comments<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (Identity, &'a str)> {
+fn comments<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (Identity, String)> + use<'a> {
     let catalog = sources.catalog;
     sources.objects().flat_map(move |object| {
-        let address = |part: &Part| Address { object: object.id(), part: *part };
-        object.comments().iter().map(move |(part, text)| (identity(catalog, address(part)), text.as_str()))
+        let mut comments = object.comments().clone();
+        if let Object::Table(table) = object {
+            for part in [Part::Whole].into_iter().chain(table.indexes.iter().map(|index| Part::Index(index.id))) {
+                if let Some(marker) = Marker::of(table, part) {
+                    comments.insert(part, marker.append_to(table.comments.get(&part).map(String::as_str), table));
+                }
+            }
+        }
+        comments.into_iter().map(move |(part, text)| (identity(catalog, Address { object: object.id(), part }), text))
     })
 }
 

@@ -1,19 +1,9 @@
-//! Tables about what does not exist here: partitions, rules and so on. They have columns and never a row.
-//!
-//! So do those that count what indexes and blocks were used for, which is not counted, and those of comments.
+//! Tables about objects that cannot exist here, such as foreign servers and publications. They never have a row.
 
 use super::Definition;
 
-const fn empty(schema: &'static str, name: &'static str, oid: u32, columns: &'static str) -> Definition {
-    Definition { schema, name, oid, columns, rows: None }
-}
-
 const fn catalog(name: &'static str, oid: u32, columns: &'static str) -> Definition {
-    empty("pg_catalog", name, oid, columns)
-}
-
-const fn standard(name: &'static str, oid: u32, columns: &'static str) -> Definition {
-    empty("information_schema", name, oid, columns)
+    Definition { schema: "pg_catalog", name, oid, columns, rows: None }
 }
 
 pub(super) static TABLES: &[Definition] = &[
@@ -35,7 +25,6 @@ pub(super) static TABLES: &[Definition] = &[
          srvoptions text[]",
     ),
     catalog("pg_foreign_table", 3118, "ftrelid oid, ftserver oid, ftoptions text[]"),
-    catalog("pg_group", 12010, "groname name, grosysid oid, grolist oid[]"),
     catalog("pg_inherits", 2611, "inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool"),
     catalog("pg_init_privs", 3394, "objoid oid, classoid oid, objsubid int4, privtype char, initprivs text[]"),
     catalog("pg_largeobject_metadata", 2995, "oid oid, lomowner oid, lomacl text[]"),
@@ -75,18 +64,6 @@ pub(super) static TABLES: &[Definition] = &[
     ),
     catalog("pg_shdescription", 2396, "objoid oid, classoid oid, description text"),
     catalog(
-        "pg_stat_user_indexes",
-        12192,
-        "relid oid, indexrelid oid, schemaname name, relname name, indexrelname name, idx_scan int8, \
-         idx_tup_read int8, idx_tup_fetch int8",
-    ),
-    catalog(
-        "pg_statio_user_tables",
-        12179,
-        "relid oid, schemaname name, relname name, heap_blks_read int8, heap_blks_hit int8, idx_blks_read int8, \
-         idx_blks_hit int8, toast_blks_read int8, toast_blks_hit int8, tidx_blks_read int8, tidx_blks_hit int8",
-    ),
-    catalog(
         "pg_statistic_ext",
         3381,
         "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2[], \
@@ -100,28 +77,30 @@ pub(super) static TABLES: &[Definition] = &[
          subsynccommit text, subpublications text[]",
     ),
     catalog("pg_user_mapping", 1418, "oid oid, umuser oid, umserver oid, umoptions text[]"),
-    standard(
-        "element_types",
-        13013,
-        "object_catalog name, object_schema name, object_name name, object_type varchar, \
-         collection_type_identifier name, data_type varchar, character_maximum_length int4, \
-         character_octet_length int4, character_set_catalog name, character_set_schema name, \
-         character_set_name name, collation_catalog name, collation_schema name, collation_name name, \
-         numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, \
-         interval_type varchar, interval_precision int4, domain_default varchar, udt_catalog name, udt_schema name, \
-         udt_name name, scope_catalog name, scope_schema name, scope_name name, maximum_cardinality int4, \
-         dtd_identifier name",
+    catalog(
+        "pg_amproc",
+        2603,
+        "oid oid, amprocfamily oid, amproclefttype oid, amprocrighttype oid, amprocnum int2, amproc regproc",
     ),
-    standard(
-        "user_defined_types",
-        13017,
-        "user_defined_type_catalog name, user_defined_type_schema name, user_defined_type_name name, \
-         user_defined_type_category varchar, is_instantiable varchar, is_final varchar, ordering_form varchar, \
-         ordering_category varchar, ordering_routine_catalog name, ordering_routine_schema name, \
-         ordering_routine_name name, reference_type varchar, data_type varchar, character_maximum_length int4, \
-         character_octet_length int4, character_set_catalog name, character_set_schema name, \
-         character_set_name name, collation_catalog name, collation_schema name, collation_name name, \
-         numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, \
-         interval_type varchar, interval_precision int4, source_dtd_identifier name, ref_dtd_identifier name",
+    catalog("pg_largeobject", 2613, "loid oid, pageno int4, data bytea"),
+    catalog("pg_parameter_acl", 6243, "oid oid, parname text, paracl text[]"),
+    catalog("pg_seclabel", 3596, "objoid oid, classoid oid, objsubid int4, provider text, label text"),
+    catalog("pg_shseclabel", 3592, "objoid oid, classoid oid, provider text, label text"),
+    catalog("pg_subscription_rel", 6102, "srsubid oid, srrelid oid, srsubstate char, srsublsn text"),
+    catalog("pg_transform", 3576, "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc"),
+    catalog("pg_user_mappings", 12327, "umid oid, srvid oid, srvname name, umuser oid, usename name, umoptions text[]"),
+    catalog("pg_ts_config", 3602, "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid"),
+    catalog("pg_ts_config_map", 3603, "mapcfg oid, maptokentype int4, mapseqno int4, mapdict oid"),
+    catalog(
+        "pg_ts_dict",
+        3600,
+        "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, dictinitoption text",
     ),
+    catalog(
+        "pg_ts_parser",
+        3601,
+        "oid oid, prsname name, prsnamespace oid, prsstart regproc, prstoken regproc, prsend regproc, \
+         prsheadline regproc, prslextype regproc",
+    ),
+    catalog("pg_ts_template", 3764, "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc"),
 ];

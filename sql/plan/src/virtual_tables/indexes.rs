@@ -12,7 +12,7 @@ use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
 
-fn indexes<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
+pub(super) fn indexes<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
     sources.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, index)))
 }
 

@@ -1,47 +1,66 @@
-//! Built-in functions and user-defined routines: `pg_proc` and `pg_language`.
+//! Built-in functions and user-defined routines: `pg_proc`, `pg_aggregate` and `pg_language`.
 
+use super::extension_members::schema_of_member;
 use super::relations::number;
 use super::routines::{routines, source};
 use super::{Definition, Sources, array, system_table, text_array, vector};
 use crate::catalog::{Acl, CatalogType, Routine, RoutineParameter, SignatureType, oids};
-use crate::functions::{Declared, Procedure, Volatility, listed, parameter_default, standard_body, support_function};
-use crate::keywords::quote_ident;
+use crate::extended::reg::NamedOid;
+use crate::functions::{
+    Declared, Procedure, SupportFunction, Volatility, listed, overloads, parameter_default, procedure_by_oid,
+    standard_body, support_function, support_functions,
+};
 use crate::parse::ddl::{Language, ParameterMode, PseudoType, RoutineKind};
 use crate::parse::privileges::ObjectKind;
 use crate::settings::display_name;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&PROCEDURE, &LANGUAGE];
+pub(super) const TABLES: &[&Definition] = &[&PROCEDURE, &AGGREGATE, &LANGUAGE];
+
+/// The OID of the pseudo-type `internal`.
+const INTERNAL_TYPE: u32 = 2281;
 
 /// A row of `pg_proc`.
 #[derive(Clone, Copy)]
 enum Entry<'a> {
     BuiltIn(&'static Procedure),
+    Support(&'static SupportFunction),
     Defined(&'a Routine),
 }
 
 impl<'a> Entry<'a> {
-    fn either<T>(self, built_in: impl FnOnce(&'static Procedure) -> T, defined: impl FnOnce(&'a Routine) -> T) -> T {
-        match self {
-            Entry::BuiltIn(function) => built_in(function),
-            Entry::Defined(routine) => defined(routine),
-        }
+    fn built_in(self) -> Option<&'static Procedure> {
+        if let Entry::BuiltIn(function) = self { Some(function) } else { None }
     }
 
     fn routine(self) -> Option<&'a Routine> {
-        self.either(|_| None, Some)
+        if let Entry::Defined(routine) = self { Some(routine) } else { None }
+    }
+
+    /// The OID, the name, and the OID of the result's type.
+    fn identity(self) -> (u32, &'a str, u32) {
+        match self {
+            Entry::BuiltIn(it) => (it.oid(), it.name, it.result.oid()),
+            Entry::Support(it) => (it.oid, &it.name, it.result),
+            Entry::Defined(it) => (it.id, &it.name, it.result.oid()),
+        }
     }
 
     fn input_oids(self) -> Vec<u32> {
-        self.either(|it| it.parameters.iter().map(|parameter| parameter.ty.oid()).collect(), Routine::input_oids)
+        match self {
+            Entry::BuiltIn(it) => it.parameters.iter().map(|parameter| parameter.ty.oid()).collect(),
+            Entry::Support(it) => vec![it.parameter],
+            Entry::Defined(it) => it.input_oids(),
+        }
     }
 
     fn default_count(self) -> usize {
-        self.either(
-            |it| it.parameters.iter().filter(|it| it.default.is_some()).count(),
-            |it| it.inputs().filter(|it| it.default.is_some()).count(),
-        )
+        match self {
+            Entry::BuiltIn(it) => it.parameters.iter().filter(|it| it.default.is_some()).count(),
+            Entry::Support(_) => 0,
+            Entry::Defined(it) => it.inputs().filter(|it| it.default.is_some()).count(),
+        }
     }
 
     /// An array with an element for each parameter, if any of them `is_notable`.
@@ -72,20 +91,38 @@ impl<'a> Entry<'a> {
     }
 
     fn kind(self) -> &'static str {
-        self.either(
-            |it| if it.is_aggregate() { "a" } else { "f" },
-            |it| if it.kind == RoutineKind::Function { "f" } else { "p" },
-        )
+        match self {
+            Entry::BuiltIn(it) if it.is_aggregate() => "a",
+            Entry::Defined(it) if it.kind != RoutineKind::Function => "p",
+            _ => "f",
+        }
     }
 
     fn volatility(self) -> &'static str {
-        let of_built_in = |it: &Procedure| match it.volatility() {
-            Volatility::Immutable => "i",
-            Volatility::Stable => "s",
-            Volatility::Volatile => "v",
-        };
-        self.either(of_built_in, |it| ["i", "s", "v"][it.volatility as usize])
+        match self {
+            Entry::BuiltIn(it) => match it.volatility() {
+                Volatility::Immutable => "i",
+                Volatility::Stable => "s",
+                Volatility::Volatile => "v",
+            },
+            Entry::Support(_) => "s",
+            Entry::Defined(it) => ["i", "s", "v"][it.volatility as usize],
+        }
     }
+}
+
+/// The built-in functions and aggregates that exist in the database.
+fn installed<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = &'static Procedure> + 'a {
+    let selected: Vec<_> = match sources.selected_built_ins() {
+        Some(oids) => oids.iter().filter_map(|oid| procedure_by_oid(*oid)).collect(),
+        None => listed().collect(),
+    };
+    selected.into_iter().filter(|it| it.extension().is_none_or(|name| sources.catalog.extension(name).is_some()))
+}
+
+fn entries<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = Entry<'a>> {
+    let support = support_functions().iter().filter(|it| sources.selects_built_in(it.oid)).map(Entry::Support);
+    installed(sources).map(Entry::BuiltIn).chain(support).chain(routines(sources).map(Entry::Defined))
 }
 
 /// `provariadic`: the type of each variadic argument, or 0.
@@ -121,45 +158,94 @@ fn privileges(sources: &Sources<'_>, Routine { acl, .. }: &Routine) -> Value {
     if *acl == Acl::initial(ObjectKind::Function, acl.owner.clone()) {
         return Value::Null;
     }
-    let owner = sources.owner(Some(acl)).1;
-    let items = acl.items(owner, Ok(ObjectKind::Function));
-    text_array(if items.is_empty() { vec![format!("{0}=X/{0}", quote_ident(owner))] } else { items })
+    Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Function)
 }
 
 system_table! {
-    PROCEDURE = "pg_catalog"."pg_proc"(1255),
-    |sources| listed().map(Entry::BuiltIn).chain(routines(sources).map(Entry::Defined)),
+    PROCEDURE = "pg_catalog"."pg_proc"(1255, PerObject(1)),
+    |sources| entries(sources),
     |entry| {
-        "oid" "oid" = Value::Oid(entry.either(Procedure::oid, |it| it.id));
-        "proname" "name" = entry.either(|it| it.name, |it| it.name.as_str());
-        "pronamespace" "oid" = Value::Oid(entry.routine().map_or(oids::PG_CATALOG, |it| it.schema.oid()));
+        "oid" "oid" by Oid = Value::Oid(entry.identity().0);
+        "proname" "name" = entry.identity().1;
+        "pronamespace" "oid" = Value::Oid(match entry.routine() {
+            Some(routine) => routine.schema.oid(),
+            None => schema_of_member(sources, entry.built_in().and_then(Procedure::extension)),
+        });
         "proowner" "oid" = Value::Oid(sources.owner(entry.routine().map(|it| &it.acl)).0);
         "prolang" "oid" = Value::Oid(entry.routine().map_or(oids::INTERNAL, |it| it.language.oid()));
         "procost" "float4" = entry.routine().map_or(1.0, |it| it.cost.0);
         "prorows" "float4" = entry.routine().map_or(0.0, |it| it.rows.0);
-        "provariadic" "oid" = Value::Oid(entry.either(variadic_type, |it| variadic_element(sources, it)));
+        "provariadic" "oid" = Value::Oid(match entry.routine() {
+            Some(routine) => variadic_element(sources, routine),
+            None => entry.built_in().map_or(0, variadic_type),
+        });
         "prosupport" "regproc" = support_function("");
         "prokind" "char" = entry.kind();
         "prosecdef" "bool" = entry.routine().is_some_and(|it| it.is_security_definer);
         "proleakproof" "bool" = entry.routine().is_some_and(|it| it.is_leakproof);
-        "proisstrict" "bool" = entry.either(Procedure::is_strict, |it| it.is_strict);
-        "proretset" "bool" = entry.either(|it| it.returns_set, |it| it.returns_set);
+        "proisstrict" "bool" = entry.routine().map_or(entry.built_in().is_none_or(Procedure::is_strict), |it| it.is_strict);
+        "proretset" "bool" = entry.routine().map_or(entry.built_in().is_some_and(|it| it.returns_set), |it| it.returns_set);
         "provolatile" "char" = entry.volatility();
         "proparallel" "char" = entry.routine().map_or("s", |it| ["s", "r", "u"][it.parallel as usize]);
         "pronargs" "int2" = number(entry.input_oids().len());
         "pronargdefaults" "int2" = number(entry.default_count());
-        "prorettype" "oid" = Value::Oid(entry.either(|it| it.result.oid(), |it| it.result.oid()));
+        "prorettype" "oid" = Value::Oid(entry.identity().2);
         "proargtypes" "oidvector" = vector(Extended::OidVector, entry.input_oids().into_iter().map(Value::Oid));
         "proallargtypes" "oid[]" = entry.all_types();
         "proargmodes" "char[]" = entry.modes();
         "proargnames" "text[]" = entry.names();
         "proargdefaults" "text" = entry.routine().and_then(|it| defaults(sources, it));
         "protrftypes" "oid[]" = Value::Null;
-        "prosrc" "text" = entry.either(|it| it.name, source);
+        "prosrc" "text" = entry.routine().map_or(entry.identity().1, source);
         "probin" "text" = Value::Null;
         "prosqlbody" "text" = entry.routine().and_then(standard_body);
         "proconfig" "text[]" = entry.routine().map(settings);
         "proacl" "text[]" = entry.routine().map(|it| privileges(sources, it));
+    }
+}
+
+fn aggregate_kind(aggregate: &Procedure) -> &'static str {
+    match aggregate.direct_parameters {
+        None => "n",
+        Some(_) if aggregate.is_variadic => "h",
+        Some(_) => "o",
+    }
+}
+
+// The state of an aggregate is internal, and no function of `pg_proc` updates it.
+system_table! {
+    AGGREGATE = "pg_catalog"."pg_aggregate"(2600),
+    |sources| installed(sources).filter(|it| it.is_aggregate()),
+    |aggregate| {
+        "aggfnoid" "regproc" = Value::of(NamedOid {
+            kind: Extended::Regproc,
+            oid: aggregate.oid(),
+            name: match overloads(aggregate.name) {
+                [_] => aggregate.name.to_owned(),
+                _ => format!("pg_catalog.{}", aggregate.name),
+            },
+        });
+        "aggkind" "char" = aggregate_kind(aggregate);
+        "aggnumdirectargs" "int2" = number(aggregate.direct_parameters.unwrap_or(0));
+        "aggtransfn" "regproc" = support_function("");
+        "aggfinalfn" "regproc" = support_function("");
+        "aggcombinefn" "regproc" = support_function("");
+        "aggserialfn" "regproc" = support_function("");
+        "aggdeserialfn" "regproc" = support_function("");
+        "aggmtransfn" "regproc" = support_function("");
+        "aggminvtransfn" "regproc" = support_function("");
+        "aggmfinalfn" "regproc" = support_function("");
+        "aggfinalextra" "bool" = false;
+        "aggmfinalextra" "bool" = false;
+        "aggfinalmodify" "char" = "r";
+        "aggmfinalmodify" "char" = "r";
+        "aggsortop" "oid" = Value::Oid(0);
+        "aggtranstype" "oid" = Value::Oid(INTERNAL_TYPE);
+        "aggtransspace" "int4" = 0;
+        "aggmtranstype" "oid" = Value::Oid(0);
+        "aggmtransspace" "int4" = 0;
+        "agginitval" "text" = Value::Null;
+        "aggminitval" "text" = Value::Null;
     }
 }
 

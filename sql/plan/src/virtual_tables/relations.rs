@@ -105,7 +105,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         ..stored(&shape.schema, shape.id, &shape.name, "c", shape.columns.len(), 0)
     }));
     found.extend(sources.system_tables().map(|table| Relation {
-        oid: oids::system_table(table.oid),
+        oid: table.relation_oid(sources.catalog),
         name: table.name.to_owned(),
         schema: system_schema(table.schema).unwrap_or(oids::PG_CATALOG),
         kind: kind_of(table.schema),
@@ -207,7 +207,9 @@ fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
         found.extend(table.visible_indexes().flat_map(|index| numbered(index.id, index.attributes(table))));
     }
     found.extend(sources.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
-    found.extend(sources.system_tables().flat_map(|table| numbered(oids::system_table(table.oid), table.columns())));
+    found.extend(
+        sources.system_tables().flat_map(|table| numbered(table.relation_oid(sources.catalog), table.columns())),
+    );
     found
 }
 

@@ -13,11 +13,16 @@ pub enum Resolved {
 }
 
 impl Resolved {
+    /// The OID that no other relation has.
     pub fn oid(self) -> u32 {
         match self {
-            Resolved::System(VirtualTable(table)) => oids::system_table(table.oid),
-            Resolved::Stored(_, oid) => oid,
+            Resolved::System(VirtualTable(_, oid)) | Resolved::Stored(_, oid) => oid,
         }
+    }
+
+    /// The result of casting its name to `regclass`. For a system table, this must match `pg_depend.classid`.
+    pub fn regclass(self) -> u32 {
+        if let Resolved::System(table) = self { table.class() } else { self.oid() }
     }
 }
 
@@ -31,7 +36,8 @@ pub fn resolve(catalog: &Catalog, path: &SearchPath<'_>, schema: Option<&str>, n
 
 fn in_schema(catalog: &Catalog, schema: &str, name: &str) -> Option<Resolved> {
     match system_schema(schema) {
-        Some(_) => VirtualTable::find(Some(schema), name).map(Resolved::System),
+        Some(_) => VirtualTable::find(Some(schema), name)
+            .map(|VirtualTable(table, _)| Resolved::System(VirtualTable(table, table.relation_oid(catalog)))),
         None => catalog.relation(catalog.schema(schema)?.id, name).map(|(kind, oid)| Resolved::Stored(kind, oid)),
     }
 }
@@ -69,5 +75,7 @@ pub fn relation_name(catalog: &Catalog, oid: u32) -> Option<(&str, String)> {
     if let Some(schema) = catalog.relation_schema(oid) {
         return Some((&schema.name, catalog.relation_name(oid)?));
     }
-    definitions().find(|table| oids::system_table(table.oid) == oid).map(|table| (table.schema, table.name.to_owned()))
+    definitions()
+        .find(|table| table.class() == oid || oids::system_table(table.oid) == oid)
+        .map(|table| (table.schema, table.name.to_owned()))
 }

@@ -1,12 +1,13 @@
 //! Roles, their members, and privileges. No table shows a verifier.
 
-use super::{Definition, Sources, system_table};
+use super::{Definition, Sources, array, system_table, text_array};
 use crate::catalog::{Acl, GridRole, Table, oids};
 use crate::parse::privileges::ObjectKind;
+use crate::types::Type;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] =
-    &[&ROLES, &AUTHID, &USER, &SHADOW, &MEMBERS, &DEFAULT_ACL, &TABLE_PRIVILEGES, &TABLE_GRANTS];
+    &[&ROLES, &AUTHID, &USER, &SHADOW, &GROUP, &MEMBERS, &DEFAULT_ACL, &TABLE_PRIVILEGES, &TABLE_GRANTS];
 
 fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
     let rights = sources.rights;
@@ -22,7 +23,8 @@ fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)>
         ..GridRole::default()
     };
     let others = rights.roles.all.iter().map(|(name, role)| (name.as_str(), role.clone()));
-    [(rights.first_superuser(), first)].into_iter().chain(others)
+    let database_owner = GridRole { oid: oids::DATABASE_OWNER, inherits: true, ..GridRole::default() };
+    [(rights.first_superuser(), first), (oids::DATABASE_OWNER_NAME, database_owner)].into_iter().chain(others)
 }
 
 system_table! {
@@ -83,6 +85,17 @@ users!(USER = "pg_user"(12014), "********");
 users!(SHADOW = "pg_shadow"(12005), Value::Null);
 
 system_table! {
+    GROUP = "pg_catalog"."pg_group"(12010), |sources| roles(sources).filter(|(_, role)| !role.login), |(name, role)| {
+        "groname" "name" = name;
+        "grosysid" "oid" = Value::Oid(role.oid);
+        "grolist" "oid[]" = {
+            let members = sources.rights.roles.all.values().filter(|it| it.member_of.contains_key(name));
+            array(Type::Oid, members.map(|member| Value::Oid(member.oid)))
+        };
+    }
+}
+
+system_table! {
     MEMBERS = "pg_catalog"."pg_auth_members"(1261),
     |sources| sources.rights.roles.all.values().flat_map(|member| member.member_of.iter().map(move |of| (member, of))),
     |(member, (role, admin))| {
@@ -97,7 +110,18 @@ system_table! {
 fn defaults<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (u32, &'a (ObjectKind, Acl))> + use<'a> {
     let schemas = sources.catalog.schemas();
     let in_schemas = schemas.flat_map(|schema| schema.defaults.iter().map(|default| (schema.oid(), default)));
-    sources.catalog.acl().defaults.iter().map(|default| (0, default)).chain(in_schemas)
+    let global =
+        sources.catalog.acl().defaults.iter().filter(|(kind, acl)| *acl != Acl::initial(*kind, acl.owner.clone()));
+    global.map(|default| (0, default)).chain(in_schemas.filter(|(_, (_, acl))| !acl.grants.is_empty()))
+}
+
+/// The defaults of a schema only add to those of the database, so they have no item for the owner.
+fn default_items(sources: &Sources<'_>, schema: u32, kind: ObjectKind, acl: &Acl) -> Value {
+    let owner = sources.owner(Some(acl)).1;
+    match schema {
+        0 => Sources::explicit_acl_items(acl, owner, kind),
+        _ => text_array(acl.items(owner, Ok(kind)).into_iter().skip(1).collect()),
+    }
 }
 
 system_table! {
@@ -113,7 +137,7 @@ system_table! {
             ObjectKind::Function => "f",
             _ => "S",
         };
-        "defaclacl" "text[]" = sources.acl_items(Some(acl), Ok(*kind));
+        "defaclacl" "text[]" = default_items(sources, schema, *kind, acl);
     }
 }
 

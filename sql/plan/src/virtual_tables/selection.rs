@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::types::built_in_types;
+use super::types::{built_in_types, pseudo_types};
 use super::{Definition, Sources, definitions};
 use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, TypeDefinition, oids};
 use crate::name_pattern::NamePattern;
@@ -55,7 +55,7 @@ impl Key {
 pub struct Selection {
     /// Ids of stored objects.
     stored: BTreeSet<u32>,
-    /// OIDs of system tables.
+    /// OIDs of system tables and of other built-in objects, except types.
     system: BTreeSet<u32>,
     /// OIDs of built-in types.
     types: BTreeSet<u32>,
@@ -91,9 +91,7 @@ impl Selection {
             Key::TypeName => {
                 let built_in = built_in_types().filter(|ty| pattern.matches(&ty.internal_name()));
                 self.types.extend(built_in.map(|ty| ty.oid()));
-                self.types.extend(
-                    crate::parse::ddl::PseudoType::ALL.iter().filter(|it| pattern.matches(it.1)).map(|it| it.2),
-                );
+                self.types.extend(pseudo_types().filter(|(name, _)| pattern.matches(name)).map(|(_, oid)| oid));
                 // The name of an array type is not indexed, so only an exact one can be traced to its element.
                 let Some(name) = pattern.as_exact() else {
                     return self.stored.extend(catalog.objects().map(Object::id));
@@ -160,7 +158,25 @@ impl<'a> Sources<'a> {
 
     pub(super) fn system_tables(&self) -> impl Iterator<Item = &'static Definition> + use<'a> {
         let selection = self.selection;
-        definitions().filter(move |table| selection.is_none_or(|it| it.system.contains(&oids::system_table(table.oid))))
+        definitions().filter(move |table| {
+            selection
+                .is_none_or(|it| it.system.contains(&oids::system_table(table.oid)) || it.system.contains(&table.oid))
+        })
+    }
+
+    /// The OIDs of the built-in objects whose rows may be wanted; `None` stands for all.
+    pub(super) fn selected_built_ins(&self) -> Option<&'a BTreeSet<u32>> {
+        self.selection.map(|selection| &selection.system)
+    }
+
+    /// Whether the row of a built-in object with this OID may be wanted.
+    pub(super) fn selects_built_in(&self, oid: u32) -> bool {
+        self.selected_built_ins().is_none_or(|oids| oids.contains(&oid))
+    }
+
+    /// Whether the rows of a stored object may be wanted.
+    pub(super) fn selects_object(&self, id: u32) -> bool {
+        self.selection.is_none_or(|selection| selection.stored.contains(&id))
     }
 
     /// The OIDs of built-in types; `None` stands for all.

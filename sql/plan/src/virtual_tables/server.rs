@@ -48,7 +48,9 @@ system_table! {
         "datctype" "text" = database.locale.ctype;
         "daticulocale" "text" = Value::Null;
         "datcollversion" "text" = Value::Null;
-        "datacl" "text[]" = sources.acl_items(sources.database_acl(&database.name), Ok(ObjectKind::Database));
+        "datacl" "text[]" = sources.database_acl(&database.name).map(|acl| {
+            Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Database)
+        });
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::sync::LazyLock;
 
-use super::{Definition, Sources, array, system_table};
+use super::{Definition, Sources, system_table};
 use crate::catalog::{Acl, CatalogType, Column, Extension, Object, SchemaName, Table, TypeDefinition, oids};
-use crate::functions::{io_function, support_function};
-use crate::keywords::quote_ident;
+use crate::functions::{SUPPORT_TYPES, io_function, support_function};
 use crate::parse::ddl::PseudoType;
 use crate::parse::privileges::ObjectKind;
 use crate::types::{Category, Extended, Type};
@@ -91,23 +90,28 @@ pub(super) fn built_in_types() -> impl Iterator<Item = &'static Type> {
     ALL.iter()
 }
 
+/// The names and OIDs of the types that only signatures have.
+pub(super) fn pseudo_types() -> impl Iterator<Item = (&'static str, u32)> {
+    PseudoType::ALL.into_iter().map(|(_, name, oid)| (name, oid)).chain(SUPPORT_TYPES)
+}
+
 /// A row of `pg_type`.
 struct TypeRow<'a> {
     /// The type of the values; for a domain, its base type.
     ty: Type,
     /// `None` for a built-in type.
     source: Option<CatalogType<'a>>,
-    /// A pseudo-type that only signatures have; `ty` is then `void`.
-    pseudo: Option<PseudoType>,
+    /// The name and OID of a pseudo-type that only signatures have; `ty` is then `void`.
+    pseudo: Option<(&'static str, u32)>,
 }
 
 impl<'a> TypeRow<'a> {
     fn oid(&self) -> u32 {
-        self.source.map_or_else(|| self.pseudo.map_or(self.ty.oid(), PseudoType::oid), CatalogType::oid)
+        self.source.map_or_else(|| self.pseudo.map_or(self.ty.oid(), |(_, oid)| oid), CatalogType::oid)
     }
 
     fn name(&self) -> String {
-        let built_in = || self.pseudo.map_or_else(|| self.ty.internal_name(), |pseudo| pseudo.name().to_owned());
+        let built_in = || self.pseudo.map_or_else(|| self.ty.internal_name(), |(name, _)| name.to_owned());
         self.source.map_or_else(built_in, CatalogType::internal_name)
     }
 
@@ -180,8 +184,8 @@ fn types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = TypeRow<'a>> + use<'
             TypeRow { ty: ty.array(), source: Some(source.array()), pseudo: None },
         ]
     });
-    let pseudo = PseudoType::ALL.into_iter().filter(move |entry| selected.is_none_or(|oids| oids.contains(&entry.2)));
-    let pseudo = pseudo.map(|entry| TypeRow { ty: Type::Void, source: None, pseudo: Some(entry.0) });
+    let pseudo = pseudo_types().filter(move |(_, oid)| selected.is_none_or(|oids| oids.contains(oid)));
+    let pseudo = pseudo.map(|entry| TypeRow { ty: Type::Void, source: None, pseudo: Some(entry) });
     built_in.map(|ty| TypeRow { ty: ty.clone(), source: None, pseudo: None }).chain(pseudo).chain(defined)
 }
 
@@ -218,12 +222,8 @@ system_table! {
         "typcollation" "oid" = Value::Oid(collation(&row.ty));
         "typdefaultbin" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
         "typdefault" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
-        "typacl" "text[]" = row.acl().map(|acl| {
-            let owner = sources.owner(Some(acl)).1;
-            let items = acl.items(owner, Ok(ObjectKind::Type));
-            let items = if items.is_empty() { vec![format!("{0}=U/{0}", quote_ident(owner))] } else { items };
-            array(Type::Text, items.into_iter().map(Value::from))
-        });
+        "typacl" "text[]" =
+            row.acl().map(|acl| Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Type));
     }
 }
 

@@ -3,9 +3,11 @@
 use super::information_schema::{TypeColumns, digits_of_seconds, lengths, precision, yes};
 use super::{Definition, Sources, system_table};
 use crate::catalog::{AVAILABLE_EXTENSIONS, Column, Extension, LabelEntry, PLPGSQL, Table, TypeKind, oids};
+use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&ENUM, &DOMAINS, &DOMAIN_CONSTRAINTS, &EXTENSION, &AVAILABLE];
+pub(super) const TABLES: &[&Definition] =
+    &[&ENUM, &DOMAINS, &DOMAIN_CONSTRAINTS, &COMPOSITE_TYPES, &ELEMENT_TYPES, &EXTENSION, &AVAILABLE];
 
 /// The labels with the ids of their enums, in the order of their OIDs.
 fn labels<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a LabelEntry)> {
@@ -78,6 +80,86 @@ system_table! {
         "domain_name" "name" = domain.name.as_str();
         "is_deferrable" "varchar" = yes(false);
         "initially_deferred" "varchar" = yes(false);
+    }
+}
+
+system_table! {
+    COMPOSITE_TYPES = "information_schema"."user_defined_types"(13017),
+    |sources| sources.type_definitions().filter(|it| it.kind == TypeKind::Composite).map(|it| &it.shape),
+    |shape| {
+        "user_defined_type_catalog" "name" = sources.database;
+        "user_defined_type_schema" "name" = &*shape.schema.name;
+        "user_defined_type_name" "name" = shape.name.as_str();
+        "user_defined_type_category" "varchar" = "STRUCTURED";
+        "is_instantiable" "varchar" = yes(true);
+        "is_final" "varchar" = Value::Null;
+        "ordering_form" "varchar" = Value::Null;
+        "ordering_category" "varchar" = Value::Null;
+        "ordering_routine_catalog" "name" = Value::Null;
+        "ordering_routine_schema" "name" = Value::Null;
+        "ordering_routine_name" "name" = Value::Null;
+        "reference_type" "varchar" = Value::Null;
+        "data_type" "varchar" = Value::Null;
+        "character_maximum_length" "int4" = Value::Null;
+        "character_octet_length" "int4" = Value::Null;
+        "character_set_catalog" "name" = Value::Null;
+        "character_set_schema" "name" = Value::Null;
+        "character_set_name" "name" = Value::Null;
+        "collation_catalog" "name" = Value::Null;
+        "collation_schema" "name" = Value::Null;
+        "collation_name" "name" = Value::Null;
+        "numeric_precision" "int4" = Value::Null;
+        "numeric_precision_radix" "int4" = Value::Null;
+        "numeric_scale" "int4" = Value::Null;
+        "datetime_precision" "int4" = Value::Null;
+        "interval_type" "varchar" = Value::Null;
+        "interval_precision" "int4" = Value::Null;
+        "source_dtd_identifier" "name" = Value::Null;
+        "ref_dtd_identifier" "name" = Value::Null;
+    }
+}
+
+/// The columns of tables and views that hold arrays, each with the type of its elements.
+fn array_columns<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Column, &'a Type)> + use<'a> {
+    sources.tables().flat_map(|table| {
+        let columns = table.columns.iter().filter(|column| column.domain.is_none());
+        columns.filter_map(move |column| Some((&**table, column, column.ty.element()?)))
+    })
+}
+
+system_table! {
+    ELEMENT_TYPES = "information_schema"."element_types"(13013),
+    |sources| array_columns(sources),
+    |(table, column, element)| {
+        "object_catalog" "name" = sources.database;
+        "object_schema" "name" = &*table.schema.name;
+        "object_name" "name" = table.name.as_str();
+        "object_type" "varchar" = "TABLE";
+        "collection_type_identifier" "name" = column.number().to_string();
+        "data_type" "varchar" = TypeColumns::of(sources, element).data_type;
+        "character_maximum_length" "int4" = Value::Null;
+        "character_octet_length" "int4" = Value::Null;
+        "character_set_catalog" "name" = Value::Null;
+        "character_set_schema" "name" = Value::Null;
+        "character_set_name" "name" = Value::Null;
+        "collation_catalog" "name" = Value::Null;
+        "collation_schema" "name" = Value::Null;
+        "collation_name" "name" = Value::Null;
+        "numeric_precision" "int4" = Value::Null;
+        "numeric_precision_radix" "int4" = Value::Null;
+        "numeric_scale" "int4" = Value::Null;
+        "datetime_precision" "int4" = Value::Null;
+        "interval_type" "varchar" = Value::Null;
+        "interval_precision" "int4" = Value::Null;
+        "domain_default" "varchar" = Value::Null;
+        "udt_catalog" "name" = sources.database;
+        "udt_schema" "name" = TypeColumns::of(sources, element).udt_schema;
+        "udt_name" "name" = element.internal_name();
+        "scope_catalog" "name" = Value::Null;
+        "scope_schema" "name" = Value::Null;
+        "scope_name" "name" = Value::Null;
+        "maximum_cardinality" "int4" = Value::Null;
+        "dtd_identifier" "name" = format!("a{}", column.number());
     }
 }
 

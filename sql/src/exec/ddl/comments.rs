@@ -2,14 +2,17 @@
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Address, Comments, Object, Part};
+use crate::catalog::{Address, Comments, Distribution, Object, Part, Role, Table, TypeKind, admit_key};
 use crate::error::Error;
-use crate::parse::ddl::CommentTarget;
+use crate::parse::ddl::{CommentTarget, TypeName};
+use crate::virtual_tables::{Marker, split_marker};
 
 impl Editor<'_> {
     /// Sets a comment, or removes it.
-    pub(super) fn comment(&mut self, target: &CommentTarget, text: Option<&str>) -> Result<(), Error> {
-        let (address, catalog) = (self.address_of(target)?, self.catalog());
+    pub(super) async fn comment(&mut self, target: &CommentTarget, text: Option<&str>) -> Result<(), Error> {
+        let address = self.address_of(target)?;
+        let text = self.apply_marker(target, address, text).await?;
+        let catalog = self.catalog();
         if catalog.comment(address) == text {
             return Ok(());
         }
@@ -38,6 +41,59 @@ impl Editor<'_> {
         }
     }
 
+    /// Applies the [`Marker`] at the end of a comment, and returns the text to store. A marker changes only a table that
+    /// has no primary key yet, as in a dump that is being restored; otherwise it is text like the rest.
+    async fn apply_marker<'t>(
+        &mut self,
+        target: &CommentTarget,
+        Address { object, part }: Address,
+        text: Option<&'t str>,
+    ) -> Result<Option<&'t str>, Error> {
+        let Some(table) = self.context.catalog.table_by_id(object).cloned() else { return Ok(text) };
+        let Some((rest, marker)) = text.and_then(|text| split_marker(&table, text)) else { return Ok(text) };
+        let is_plain = |id| table.index(id).is_some_and(|index| index.role == Role::Plain && !index.building);
+        match (&marker, part, target) {
+            _ if Marker::of(&table, part).as_ref() == Some(&marker) => {}
+            (Marker::Duplicate, Part::Whole, _) if table.has_storage() && table.primary_key.is_none() => {
+                let mut new = Table { distribution: Distribution::Duplicate, ..Table::clone(&table) };
+                match &table.view {
+                    None => self.rewrite(new, &[]).await?,
+                    Some(view) if view.is_populated => return Ok(text),
+                    Some(_) => {
+                        self.renew_storage(&mut new).await?;
+                        self.save(new)?;
+                    }
+                }
+            }
+            (Marker::Global, Part::Index(id), CommentTarget::Relation(_, name)) if is_plain(id) => {
+                self.edit(object, |table| {
+                    table.indexes.iter_mut().filter(|index| index.id == id).for_each(|index| index.global = true)
+                })?;
+                self.reindex(name).await?;
+            }
+            _ => return Ok(text),
+        }
+        Ok(rest)
+    }
+
+    /// Distributes a table that is getting its primary key as its comment's marker says. A dump adds the key last, so
+    /// the marker has stayed in the comment until now.
+    pub(super) async fn apply_hash_marker(&mut self, table: &mut Table) -> Result<(), Error> {
+        let Some(comment) = table.comments.get(&Part::Whole).cloned() else { return Ok(()) };
+        let Some((rest, Marker::Hash(columns))) = split_marker(table, &comment) else { return Ok(()) };
+        if table.distribution == Distribution::Duplicate || columns.iter().any(|at| !table.columns[*at].not_null) {
+            return Ok(());
+        }
+        admit_key("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
+        self.extend_row_key(table, &columns).await?;
+        table.distribution = Distribution::Hash(columns);
+        match rest {
+            Some(rest) => table.comments.insert(Part::Whole, rest.to_owned()),
+            None => table.comments.remove(&Part::Whole),
+        };
+        Ok(())
+    }
+
     fn address_of(&self, target: &CommentTarget) -> Result<Address, Error> {
         Ok(match target {
             CommentTarget::Schema(name) => Address::whole(self.own_schema(name)?.id),
@@ -57,7 +113,14 @@ impl Editor<'_> {
                 self.context.catalog.relation_address(oid).unwrap_or(Address::whole(oid))
             }
             CommentTarget::Column(table, name) => {
-                let table = self.table(self.find_table_or_view(table)?);
+                let id = self.find_table_or_view(table).or_else(|error| {
+                    let written = TypeName { name: table.clone(), is_domain: false };
+                    match self.find_type(&written) {
+                        Ok(found) if found.kind == TypeKind::Composite => self.own_type(&written).map(|it| it.shape.id),
+                        _ => Err(error),
+                    }
+                })?;
+                let table = self.table(id);
                 Address { object: table.id, part: Part::Column(table.columns[table.find_column(name)?].id) }
             }
             CommentTarget::Constraint(table, name) => {

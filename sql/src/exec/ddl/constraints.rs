@@ -55,6 +55,7 @@ impl Editor<'_> {
         match &definition.rule {
             Rule::PrimaryKey(columns) => {
                 table.set_primary_key(named(self, &table, &[], "pkey"), columns)?;
+                self.apply_hash_marker(&mut table).await?;
                 self.rewrite(table, &[]).await
             }
             Rule::Unique(unique) => {

@@ -298,7 +298,18 @@ impl Editor<'_> {
 
     /// OWNER TO and REASSIGN OWNED. The sequences of a table's columns go with it.
     pub(super) fn change_owner(&mut self, owned: &Owned, to: &RoleName) -> Result<(), Error> {
-        let (owner, catalog) = (self.rights.as_owner(to)?, self.catalog());
+        let catalog = self.catalog();
+        let owner = match (to, &catalog.acl().database.owner) {
+            (RoleName::Named(name), owner) if name == crate::catalog::oids::DATABASE_OWNER_NAME => {
+                self.rights.require_owner(
+                    &catalog.acl().database,
+                    "database",
+                    crate::context::EvalContext::database(&self.context),
+                )?;
+                owner.clone()
+            }
+            _ => self.rights.as_owner(to)?,
+        };
         let (objects, database) = match owned {
             Owned::Database(_) if self.has_descriptors() && !self.rights.creates_databases() => {
                 return Err(Error::new(

@@ -1,0 +1,42 @@
+//! The built-in objects that belong to an extension. They are listed only while it is installed, and in its schema.
+
+use std::sync::LazyLock;
+
+use super::operators::OPERATOR;
+use super::procedures::PROCEDURE;
+use super::types::TYPE;
+use super::{Definition, Sources};
+use crate::catalog::{Extension, SchemaName, oids};
+use crate::functions::{listed, listed_operators};
+use crate::types::Type;
+
+/// An object of an extension.
+pub(super) struct Member {
+    extension: &'static str,
+    /// The table that lists it.
+    pub(super) class: &'static Definition,
+    pub(super) oid: u32,
+}
+
+static MEMBERS: LazyLock<Vec<Member>> = LazyLock::new(|| {
+    let types = Type::built_in().map(|ty| (Extension::of_type(&ty), &TYPE, ty.oid()));
+    let functions = listed().map(|function| (function.extension(), &PROCEDURE, function.oid()));
+    let operators = listed_operators().iter().map(|operator| (operator.extension, &OPERATOR, operator.oid()));
+    let all = types.chain(functions).chain(operators);
+    all.filter_map(|(extension, class, oid)| Some(Member { extension: extension?, class, oid })).collect()
+});
+
+/// The members of installed extensions, each with the id of its extension.
+pub(super) fn members<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'static Member, u32)> + 'a {
+    sources.catalog.extensions().flat_map(move |extension| {
+        let is_selected = sources.selects_object(extension.id);
+        let own = MEMBERS.iter().filter(move |member| member.extension == extension.name);
+        own.filter(move |member| is_selected || sources.selects_built_in(member.oid)).map(|it| (it, extension.id))
+    })
+}
+
+/// The OID of the schema of a built-in object, which may belong to an extension.
+pub(super) fn schema_of_member(sources: &Sources<'_>, extension: Option<&str>) -> u32 {
+    let schema = extension.and_then(|name| sources.catalog.extension(name)?.schema.as_ref());
+    schema.map_or(oids::PG_CATALOG, SchemaName::oid)
+}

@@ -1,0 +1,78 @@
+//! Markers that carry a table's distribution, or an index's GLOBAL, through `pg_dump`.
+//!
+//! PostgreSQL accepts no unknown clause or storage parameter, but it accepts any comment. `pg_description` therefore
+//! shows a marker as the last line of the comment, and COMMENT applies it and stores only the rest. A marker is matched
+//! against the table's columns, and never parsed as SQL.
+
+use crate::catalog::definition::column_list;
+use crate::catalog::{Distribution, Part, Role, Table};
+use crate::keywords::quote_ident;
+
+const START: &str = "[quorate: ";
+const HASH: &str = "DISTRIBUTE BY HASH (";
+
+/// A property that PostgreSQL's syntax cannot express.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Marker {
+    /// DUPLICATE.
+    Duplicate,
+    /// DISTRIBUTE BY HASH or BY REFERENCE, with the positions of the hashed columns.
+    Hash(Vec<usize>),
+    /// A GLOBAL index.
+    Global,
+}
+
+impl Marker {
+    /// The marker of a table or of one of its indexes; `None` for the default.
+    pub fn of(table: &Table, part: Part) -> Option<Marker> {
+        match (part, &table.distribution) {
+            (Part::Whole, Distribution::Duplicate) => Some(Marker::Duplicate),
+            (Part::Whole, Distribution::Hash(columns)) if *columns != table.declared_key() => {
+                Some(Marker::Hash(columns.clone()))
+            }
+            (Part::Index(id), _) => {
+                table.index(id).filter(|index| index.global && index.role == Role::Plain).map(|_| Marker::Global)
+            }
+            _ => None,
+        }
+    }
+
+    /// A comment with this marker as its last line.
+    pub(super) fn append_to(&self, comment: Option<&str>, table: &Table) -> String {
+        let words = match self {
+            Marker::Duplicate => "DUPLICATE".to_owned(),
+            Marker::Global => "GLOBAL".to_owned(),
+            Marker::Hash(columns) => {
+                let ids = Vec::from_iter(columns.iter().map(|position| table.columns[*position].id));
+                format!("{HASH}{})", column_list(table, &ids))
+            }
+        };
+        comment.map_or_else(|| format!("{START}{words}]"), |comment| format!("{comment}\n{START}{words}]"))
+    }
+}
+
+/// The positions of the distinct columns in `a, "B")`.
+fn columns(table: &Table, mut list: &str) -> Option<Vec<usize>> {
+    let mut found = Vec::new();
+    while !list.is_empty() {
+        let (position, rest) = table.columns.iter().enumerate().find_map(|(position, column)| {
+            let rest = list.strip_prefix(&quote_ident(&column.name))?;
+            Some((position, if rest == ")" { "" } else { rest.strip_prefix(", ").filter(|rest| !rest.is_empty())? }))
+        })?;
+        found.push(Some(position).filter(|position| !found.contains(position))?);
+        list = rest;
+    }
+    Some(found).filter(|found| !found.is_empty())
+}
+
+/// Splits a comment on a table or one of its indexes into the user's text and a valid marker, if it ends with one.
+pub fn split_marker<'a>(table: &Table, comment: &'a str) -> Option<(Option<&'a str>, Marker)> {
+    let (text, words) = comment.strip_suffix(']')?.rsplit_once(START)?;
+    let text = if text.is_empty() { None } else { Some(text.strip_suffix('\n')?) };
+    let marker = match words {
+        "DUPLICATE" => Marker::Duplicate,
+        "GLOBAL" => Marker::Global,
+        _ => Marker::Hash(columns(table, words.strip_prefix(HASH)?)?),
+    };
+    Some((text, marker))
+}

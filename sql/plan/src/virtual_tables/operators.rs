@@ -1,0 +1,116 @@
+//! Operators and their families: `pg_operator`, `pg_opfamily` and `pg_amop`.
+//!
+//! Operators come from the function registry, and families from the rows of `pg_opclass`.
+
+use std::collections::BTreeMap;
+
+use super::extension_members::schema_of_member;
+use super::{Definition, Sources, VirtualTable, system_table};
+use crate::catalog::oids;
+use crate::error::Error;
+use crate::functions::{ListedOperator, listed_operators, support_function};
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&OPERATOR, &FAMILY, &FAMILY_OPERATORS];
+
+/// The families that are not named after their first class.
+const FAMILY_NAMES: [(u32, &str); 4] =
+    [(434, "datetime_ops"), (1970, "float_ops"), (1976, "integer_ops"), (1994, "text_ops")];
+
+/// The families whose operators are `~<~` and its kind.
+const PATTERN_FAMILIES: [u32; 2] = [2095, 2097];
+
+/// The first OID of the rows of `pg_amop`, as in PostgreSQL.
+const FIRST_MEMBER_OID: u32 = 10_000;
+
+system_table! {
+    OPERATOR = "pg_catalog"."pg_operator"(2617),
+    |sources| listed_operators().iter().filter(|it| it.is_installed(sources.catalog)),
+    |operator| {
+        "oid" "oid" = Value::Oid(operator.oid());
+        "oprname" "name" = operator.name;
+        "oprnamespace" "oid" = Value::Oid(schema_of_member(sources, operator.extension));
+        "oprowner" "oid" = Value::Oid(oids::USER);
+        "oprkind" "char" = if operator.left == 0 { "l" } else { "b" };
+        "oprcanmerge" "bool" = operator.name == "=";
+        "oprcanhash" "bool" = operator.name == "=";
+        "oprleft" "oid" = Value::Oid(operator.left);
+        "oprright" "oid" = Value::Oid(operator.right);
+        "oprresult" "oid" = Value::Oid(operator.result);
+        "oprcom" "oid" = Value::Oid(operator.commutator_and_negator().map_or(0, |(commutator, _)| commutator));
+        "oprnegate" "oid" = Value::Oid(operator.commutator_and_negator().map_or(0, |(_, negator)| negator));
+        "oprcode" "regproc" = support_function("");
+        "oprrest" "regproc" = support_function("");
+        "oprjoin" "regproc" = support_function("");
+    }
+}
+
+struct Family {
+    method: u32,
+    name: Value,
+    /// The OIDs of the input types of its classes.
+    types: Vec<u32>,
+}
+
+/// The families by their OIDs.
+fn families(sources: &Sources<'_>) -> Result<BTreeMap<u32, Family>, Error> {
+    let classes = VirtualTable::find(None, "pg_opclass").ok_or_else(|| Error::internal("pg_opclass is missing"))?;
+    let columns = classes.columns();
+    let position = |name| columns.iter().position(|(column, _)| *column == name);
+    let wanted = Vec::from_iter(["opcfamily", "opcmethod", "opcintype", "opcname"].into_iter().filter_map(position));
+    let mut families = BTreeMap::new();
+    for row in classes.rows(sources, &wanted)? {
+        let [Value::Oid(oid), Value::Oid(method), Value::Oid(ty), class] = &row[..] else { continue };
+        let name = FAMILY_NAMES.into_iter().find(|(known, _)| known == oid);
+        let name = name.map_or_else(|| class.clone(), |(_, name)| name.into());
+        families.entry(*oid).or_insert(Family { method: *method, name, types: Vec::new() }).types.push(*ty);
+    }
+    Ok(families)
+}
+
+system_table! {
+    FAMILY = "pg_catalog"."pg_opfamily"(2753), |sources| families(sources)?, |(oid, family)| {
+        "oid" "oid" = Value::Oid(oid);
+        "opfmethod" "oid" = Value::Oid(family.method);
+        "opfname" "name" = family.name;
+        "opfnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
+        "opfowner" "oid" = Value::Oid(oids::USER);
+    }
+}
+
+fn strategy(family: u32, operator: &ListedOperator) -> Option<i16> {
+    match operator.name {
+        name if name != "=" && PATTERN_FAMILIES.contains(&family) => {
+            let name = name.strip_prefix('~')?.strip_suffix('~')?;
+            ListedOperator { name, ..*operator }.btree_strategy()
+        }
+        _ => operator.btree_strategy(),
+    }
+}
+
+/// The operators of the B-tree families, each with its family and strategy.
+fn family_operators(sources: &Sources<'_>) -> Result<Vec<(u32, &'static ListedOperator, i16)>, Error> {
+    let mut found = Vec::new();
+    for (oid, family) in families(sources)?.into_iter().filter(|(_, family)| family.method == oids::BTREE) {
+        let operators = listed_operators().iter();
+        let own = operators.filter(|it| family.types.contains(&it.left) && family.types.contains(&it.right));
+        found.extend(own.filter_map(|operator| Some((oid, operator, strategy(oid, operator)?))));
+    }
+    Ok(found)
+}
+
+system_table! {
+    FAMILY_OPERATORS = "pg_catalog"."pg_amop"(2602),
+    |sources| (FIRST_MEMBER_OID..).zip(family_operators(sources)?),
+    |(oid, (family, operator, strategy))| {
+        "oid" "oid" = Value::Oid(oid);
+        "amopfamily" "oid" = Value::Oid(family);
+        "amoplefttype" "oid" = Value::Oid(operator.left);
+        "amoprighttype" "oid" = Value::Oid(operator.right);
+        "amopstrategy" "int2" = Value::Int16(strategy);
+        "amoppurpose" "char" = "s";
+        "amopopr" "oid" = Value::Oid(operator.oid());
+        "amopmethod" "oid" = Value::Oid(oids::BTREE);
+        "amopsortfamily" "oid" = Value::Oid(0);
+    }
+}
