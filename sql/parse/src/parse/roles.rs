@@ -160,6 +160,10 @@ impl Reader<'_> {
         self.expect_word(if gives { "TO" } else { "FROM" })?;
         let members = self.list(Self::role_name)?;
         let admin = if gives { self.words(&["WITH", "ADMIN", "OPTION"]) } else { only_option };
+        // The grantor of a membership is not recorded.
+        if self.words(&["GRANTED", "BY"]) {
+            self.role_name()?;
+        }
         if !gives {
             self.cascade();
         }
@@ -207,6 +211,8 @@ impl Reader<'_> {
                     .into());
                 }
                 options.has_connection_limit = true;
+            } else if options.superuser == Some(true) && self.word("REPLICATION") {
+                // In PostgreSQL it adds nothing to SUPERUSER, and pg_dumpall writes both for the first superuser.
             } else if self.sees("REPLICATION") {
                 return Err(Error::unsupported("a role with REPLICATION", "Leave it out.").into());
             } else if text_of(&self.parser.peek_token_ref().token).is_some() {

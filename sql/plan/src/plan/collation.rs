@@ -132,6 +132,23 @@ pub fn icu_collation(name: Option<&str>, ty: &Type) -> Result<Option<Arc<str>>, 
     Ok(Some(name.into()))
 }
 
+/// The collation that the catalog records for a column. Queries ignore `C` and `POSIX`, but a dump must keep them,
+/// because another server's default may differ. They need descriptors.
+///
+/// # Errors
+/// As [`icu_collation`].
+pub fn recorded_collation(name: Option<&str>, ty: &Type, has_descriptors: bool) -> Result<Option<Arc<str>>, Error> {
+    match name {
+        Some(name @ ("C" | "POSIX")) if has_descriptors && is_collatable(ty) => Ok(Some(name.into())),
+        _ => icu_collation(name, ty),
+    }
+}
+
+/// The ICU collation of a column in the catalog; `None` for byte order.
+pub(super) fn of_stored_column(column: &crate::catalog::Column) -> Option<Arc<str>> {
+    column.collation.clone().filter(|name| !is_byte_order(name))
+}
+
 /// The ICU collation of the table column that stores a result column.
 ///
 /// # Errors
@@ -185,7 +202,7 @@ impl Binder<'_> {
         let name = match &record.ty {
             Type::User(user) => {
                 let shape = self.catalog.type_by_oid(user.oid).and_then(|found| found.object.shape());
-                shape.and_then(|shape| shape.columns.get(index)?.collation.clone())
+                shape.and_then(|shape| of_stored_column(shape.columns.get(index)?))
             }
             _ => record.collation.for_column().map(|_| INDETERMINATE.into()),
         };

@@ -15,7 +15,7 @@ use super::views::print::Layout;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Extension, Table};
 use crate::format::{FormatSettings, decode_text, to_text};
-use crate::functions::{BinaryOp, listed_operators, overloads, resolve_binary};
+use crate::functions::{BinaryFn, BinaryOp, listed_operators, overloads, resolve_binary};
 use crate::keywords::quote_ident;
 use crate::parse::{fold, parse_expression};
 use crate::types::{Category, Type};
@@ -79,13 +79,15 @@ fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
     {
         return (format!("'{}'::regclass", name.replace('\'', "''")), Rank::Atom);
     }
-    // Times are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
+    // Words are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
+    let is_time = ty.category() == Category::DateTime;
+    let settings = if is_time { binder.context.format() } else { &settings };
     let read = value
         .as_str()
-        .filter(|_| ty.category() != Category::DateTime)
-        .and_then(|text| decode_text(text, &ty.base(), &settings).ok());
+        .filter(|text| !is_time || !text.contains(|letter: char| letter.is_alphabetic() && letter != 'T'))
+        .and_then(|text| decode_text(text, &ty.base(), settings).ok());
     let value = read.as_ref().unwrap_or(value);
-    let (text, name) = (to_text(value, &settings), type_name(binder, ty));
+    let (text, name) = (to_text(value, settings), type_name(binder, ty));
     let text = match value {
         Value::Null => format!("NULL::{name}"),
         Value::Bool(truth) => truth.to_string(),
@@ -134,11 +136,15 @@ impl Printer<'_> {
     /// With the conversion to `ty` that it gets unasked.
     pub(super) fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<Piece> {
         match self.bind(expr)? {
+            Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } if *ty == Type::Unknown => {
+                let quoted = value.as_str().map(|text| format!("'{}'", text.replace('\'', "''")));
+                Some((quoted.unwrap_or_else(|| "NULL".to_owned()), Rank::Atom))
+            }
             Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => {
                 Some(constant(&self.binder, &value, &ty.base()))
             }
             // Operators and functions take the base type of a domain.
-            Typed { declaration: Declaration::Domain(_), .. } if self.layout.is_some() && *ty != Type::Unknown => {
+            Typed { declaration: Declaration::Domain(_), .. } if *ty != Type::Unknown => {
                 self.piece(expr).map(|piece| self.cast(piece, &ty.base()))
             }
             Typed { ty: own, .. }
@@ -222,7 +228,7 @@ impl Printer<'_> {
             }
             (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
                 Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&self.binder, &value, &ty),
-                own if own.ty == ty => self.piece(operand)?,
+                own if own.ty == ty && !matches!(own.declaration, Declaration::Domain(_)) => self.piece(operand)?,
                 _ => self.piece(operand).map(|piece| self.cast(piece, &ty))?,
             },
             (E::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right }, _) => {
@@ -247,12 +253,8 @@ impl Printer<'_> {
                 (format!("{} AND {}", self.within(low, Rank::And), self.within(high, Rank::And)), Rank::And)
             }
             (E::In { expr, target: ast::InTarget::List(list), negated, .. }, _) => self.among(expr, list, *negated)?,
-            (
-                E::AnyOp { left, compare_op, right, .. } | E::AllOp { left, compare_op, right },
-                Expr::Quantified(any),
-            ) => {
-                let extension = Extension::of_type(&self.bind(left)?.ty).and(Extension::of_type(&self.bind(right)?.ty));
-                let symbol = self.operator_name(binary_operator(compare_op).ok()?.symbol(), extension);
+            (E::AnyOp { left, right, .. } | E::AllOp { left, right, .. }, Expr::Quantified(any)) => {
+                let symbol = self.operator_symbol(&any.op);
                 let (left, right) = (self.operand(left, Rank::Atom)?, self.operand(right, Rank::Loose)?);
                 (format!("{left} {symbol} {} ({right})", if any.all { "ALL" } else { "ANY" }), Rank::Loose)
             }
@@ -267,7 +269,7 @@ impl Printer<'_> {
             (E::IsFalse(operand), _) => test(self, operand, "FALSE")?,
             (E::Function(call), _) => (self.call(call, &bound, &ty)?, Rank::Atom),
             _ if self.layout.is_some() => return None,
-            _ => (expr.to_string(), Rank::Loose),
+            _ => self.as_in_query(expr).unwrap_or_else(|| (expr.to_string(), Rank::Loose)),
         })
     }
 
@@ -292,9 +294,7 @@ impl Printer<'_> {
             BinaryOp::Multiply | BinaryOp::Divide | BinaryOp::Modulo => (Rank::Product, Rank::Product, Rank::Atom),
             _ => (Rank::Operator, Rank::Atom, Rank::Atom),
         };
-        let operands = (op.symbol(), function.left.oid(), function.right.oid());
-        let listed = listed_operators().iter().find(|it| (it.name, it.left, it.right) == operands);
-        let symbol = self.operator_name(op.symbol(), listed.and_then(|it| it.extension));
+        let symbol = self.operator_symbol(&function);
         Some((format!("{} {symbol} {}", self.within(left, on_left), self.within(right, on_right)), rank))
     }
 
@@ -303,6 +303,17 @@ impl Printer<'_> {
         let schema = self.binder.catalog.extension(extension?)?.schema_name();
         let path = self.binder.context.search_path().ok()?.effective(self.binder.catalog, true);
         (!path.iter().any(|searched| searched == schema)).then(|| schema.to_owned())
+    }
+
+    /// The qualified name of an extension's function that the search path does not find.
+    pub(super) fn qualified_function(&self, name: &str, arguments: &[Type]) -> Option<String> {
+        Some(qualified_name(&self.hidden_schema(extension_of_call(name, arguments))?, name))
+    }
+
+    pub(super) fn operator_symbol(&self, function: &BinaryFn) -> String {
+        let wanted = (function.op.symbol(), function.left.oid(), function.right.oid());
+        let listed = listed_operators().iter().find(|it| (it.name, it.left, it.right) == wanted);
+        self.operator_name(wanted.0, listed.and_then(|it| it.extension))
     }
 
     /// Without its schema, PostgreSQL would take an extension's operator for the one on `text`.
@@ -371,8 +382,7 @@ impl Printer<'_> {
         Some(match bound {
             // In an ICU collation these two are bound as a function of one sort key.
             Expr::Function(function, _) if !matches!(&name[..], "greatest" | "least") => {
-                let schema = self.hidden_schema(extension_of_call(&name, &function.arguments));
-                let name = schema.map_or_else(|| quote_ident(&name), |schema| qualified_name(&schema, &name));
+                let name = self.qualified_function(&name, &function.arguments).unwrap_or_else(|| quote_ident(&name));
                 format!("{name}({})", self.list(arguments.zip(&function.arguments))?)
             }
             _ => format!("{}({})", name.to_uppercase(), self.list(arguments.zip(std::iter::repeat(result)))?),

@@ -176,6 +176,7 @@ impl Binder<'_> {
             return Ok(None);
         }
         let keys = keys.unwrap_or_default();
+        let written_keys = keys.exprs.len();
         let mut above = Above {
             determined: self.determined(&keys),
             level: &self.level,
@@ -211,6 +212,11 @@ impl Binder<'_> {
             );
             let error = Error::new(SqlState::GROUPING_ERROR, message);
             return Err(self.locate_at(error, self.level.used[place].position));
+        }
+        for key in keys.exprs[written_keys..].iter().filter(|_| self.views.recorded.is_some()) {
+            if let Expr::Column(place) = key {
+                self.views.grouped_by_key.push(self.level.relations[self.level.used[*place].relation].table);
+            }
         }
         // Aggregates come behind the keys, whose number is final now.
         let count = keys.exprs.len();

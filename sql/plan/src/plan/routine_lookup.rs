@@ -418,6 +418,13 @@ impl Binder<'_> {
             types.pop();
             types.resize(plain_arguments(call)?.len(), element.clone());
         }
+        // A cast to the base type could select another overload.
+        for (ty, parameter) in types.iter_mut().zip(routine.inputs()) {
+            if parameter.ty.definition(self.catalog).is_some_and(|found| found.domain().is_some()) {
+                *ty = Type::Unknown;
+            }
+        }
+        types.truncate(plain_arguments(call).map_or(usize::MAX, |arguments| arguments.len()));
         let is_visible = self.catalog.routine_is_visible(&self.context.search_path().ok()?, routine);
         let name = if is_visible {
             crate::keywords::quote_ident(&routine.name)

@@ -3,23 +3,30 @@
 use std::collections::BTreeSet;
 
 use super::{Definition, Sources, system_table};
-use crate::catalog::oids;
+use crate::catalog::{Object, oids};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&COLLATION];
 
-/// The OID of an ICU collation: a hash of its name, above the OIDs of the other collations.
+/// The collations that sort by bytes: OID, name and provider.
+const BYTE_ORDER: [(u32, &str, &str); 3] =
+    [(oids::DEFAULT_COLLATION, "default", "d"), (oids::C_COLLATION, "C", "c"), (951, "POSIX", "c")];
+
+/// The OID of a collation. For an ICU collation it is a hash of the name, above the OIDs of the others.
 pub(super) fn oid(name: &str) -> u32 {
+    if let Some((oid, ..)) = BYTE_ORDER.into_iter().find(|(_, known, _)| *known == name) {
+        return oid;
+    }
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     (hash >> 2) | (1 << 30)
 }
 
 /// OID, name and provider.
 fn collations<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str, &'static str)> {
-    let columns = sources.catalog.tables().flat_map(|table| &table.columns);
+    let columns = sources.catalog.objects().filter_map(Object::shape).flat_map(|shape| &shape.columns);
     let used: BTreeSet<&str> = columns.filter_map(|column| column.collation.as_deref()).chain(["und-x-icu"]).collect();
-    let byte_order = [(oids::DEFAULT_COLLATION, "default", "d"), (oids::C_COLLATION, "C", "c")];
-    byte_order.into_iter().chain(used.into_iter().map(|name| (oid(name), name, "i"))).collect()
+    let icu = used.into_iter().filter(|name| !crate::parse::is_byte_order(name));
+    BYTE_ORDER.into_iter().chain(icu.map(|name| (oid(name), name, "i"))).collect()
 }
 
 system_table! {
@@ -32,8 +39,8 @@ system_table! {
         "collprovider" "char" = provider;
         "collisdeterministic" "bool" = true;
         "collencoding" "int4" = -1;
-        "collcollate" "text" = (provider == "c").then_some("C");
-        "collctype" "text" = (provider == "c").then_some("C");
+        "collcollate" "text" = (provider == "c").then_some(name);
+        "collctype" "text" = (provider == "c").then_some(name);
         "colliculocale" "text" = name.strip_suffix("-x-icu");
         "collversion" "text" = Value::Null;
     }

@@ -15,7 +15,7 @@ use crate::parse::TableName;
 use crate::parse::ddl::{ColumnDefinition, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
-use crate::plan::collation::icu_collation;
+use crate::plan::collation::recorded_collation;
 use crate::types::Type;
 
 /// The deepest nesting of composite types.
@@ -111,7 +111,7 @@ impl Editor<'_> {
     /// Appends a column with its resolved type, and without its default.
     pub(super) fn append_column(&self, table: &mut Table, definition: &ColumnDefinition) -> Result<(), Error> {
         let (ty, domain) = self.column_type(&definition.ty).map_err(|error| error.located(definition.position))?;
-        let collation = icu_collation(definition.collation.as_deref(), &ty)?;
+        let collation = recorded_collation(definition.collation.as_deref(), &ty, self.has_descriptors())?;
         table.add_column(&ColumnDefinition { ty, ..definition.clone() })?;
         if let Some(column) = table.columns.last_mut() {
             (column.domain, column.collation) = (domain, collation);

@@ -7,7 +7,8 @@ use sqlparser::ast::{self, VisitMut as _};
 
 use crate::catalog::oids::row_type;
 use crate::catalog::{
-    Address, Catalog, CatalogType, PinnedColumn, PinnedLiteral, PinnedName, PinnedNames, Routine, user_type_of,
+    Address, Catalog, CatalogType, Constraint, Part, PinnedColumn, PinnedLiteral, PinnedName, PinnedNames, Role,
+    Routine, user_type_of,
 };
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
@@ -97,6 +98,11 @@ impl<'a> Binder<'a> {
         let (mut names, mut uses) = (binder.views.recorded.take().unwrap_or_default(), binder.uses());
         let relations = names.relations.iter().filter(|relation| self.catalog.object(relation.oid).is_some());
         uses.extend(relations.map(|relation| Address::whole(relation.oid)));
+        for table in binder.views.grouped_by_key.iter().filter_map(|id| self.catalog.table_by_id(*id)) {
+            let key =
+                table.constraints().find(|it| matches!(it, Constraint::Key(index) if index.role == Role::Primary));
+            uses.extend(key.map(|key| Address { object: table.id, part: Part::Constraint(key.id()) }));
+        }
         names.routines = self.routine_pins(&uses)?;
         for (position, value) in binder.readings.take().unwrap_or_default() {
             let (text, ty) = (to_text(&value, &FormatSettings::default()), user_type_of(&value));

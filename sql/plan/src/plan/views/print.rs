@@ -120,6 +120,16 @@ fn quoted_list<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
 }
 
 impl Printer<'_> {
+    /// Prints a part of a table's expression whose form only the printer of queries knows.
+    pub(in crate::plan) fn as_in_query(&mut self, expr: &ast::Expr) -> Option<(String, Rank)> {
+        let [relation] = &self.binder.level.relations[..] else { return None };
+        let levels = vec![LevelNames::of_table(self.binder.catalog.table_by_id(relation.table)?)];
+        self.layout = Some(Layout { width: Some(0), levels, is_of_policy: true, ..Layout::default() });
+        let piece = self.piece(expr);
+        self.layout = None;
+        piece.map(|(text, rank)| (with_line_breaks(&text), rank))
+    }
+
     fn layout(&mut self) -> &mut Layout {
         self.layout.get_or_insert_default()
     }

@@ -88,7 +88,12 @@ impl Printer<'_> {
                         of_subquery,
                     ));
                 }
-                let (left, right) = match self.bind(expr)?.expr {
+                let bound = self.bind(expr)?.expr;
+                let symbol = match &bound {
+                    Expr::Quantified(any) => self.operator_symbol(&any.op),
+                    _ => compare_op.to_string(),
+                };
+                let (left, right) = match bound {
                     // Without the cast, it would be read as a comparison with each row of the subquery.
                     Expr::Quantified(any) if cast_subquery(right).is_some() => {
                         let query = cast_subquery(right)?;
@@ -104,7 +109,7 @@ impl Printer<'_> {
                     ),
                     _ => (self.untyped(left, Rank::Atom)?, self.untyped(right, Rank::Loose)?),
                 };
-                (format!("{left} {compare_op} {word} ({right})"), Rank::Loose)
+                (format!("{left} {symbol} {word} ({right})"), Rank::Loose)
             }
             E::In { expr: operand, target: ast::InTarget::List(list), negated, .. }
                 if row_items(operand).is_some() || long_list::is_long(list) =>
@@ -426,7 +431,8 @@ impl Printer<'_> {
                 (name.to_uppercase(), Vec::new())
             }
             (_, Expr::Function(function, _)) if function.name == name => {
-                (self.callee(&call.name)?, function.arguments.clone())
+                let callee = self.qualified_function(&name, &function.arguments).or_else(|| self.callee(&call.name))?;
+                (callee, function.arguments.clone())
             }
             (_, Expr::Call(..)) => {
                 (self.callee(&call.name)?, self.binder.called_routine(call, &bound).unwrap_or_default().1)
