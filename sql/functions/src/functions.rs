@@ -10,6 +10,7 @@
 pub mod aggregate;
 pub mod cast;
 pub mod logic;
+pub mod trigram;
 
 mod arithmetic;
 mod arrays;
@@ -25,6 +26,7 @@ mod definitions;
 mod enums;
 mod extensions;
 mod hashes;
+mod hstore;
 mod json;
 mod jsonpath;
 mod math;

@@ -33,6 +33,7 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::describe::DEFINITIONS,
     super::enums::DEFINITIONS,
     super::extensions::DEFINITIONS,
+    super::hstore::DEFINITIONS,
     super::json::DEFINITIONS,
     super::jsonpath::DEFINITIONS,
     super::network::DEFINITIONS,
@@ -40,4 +41,5 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::ranges::DEFINITIONS,
     super::reg::DEFINITIONS,
     super::timetz::DEFINITIONS,
+    super::trigram::DEFINITIONS,
 ];

@@ -12,7 +12,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, Body, FunctionSig, subscript_function};
 use crate::parse::long_list;
-use crate::types::Type;
+use crate::types::{Extended, Type};
 use crate::value::{Array, SliceBounds, Value};
 
 /// The argument that stands for an omitted bound of a slice. NULL has another meaning.
@@ -162,6 +162,12 @@ impl Binder<'_> {
         if let (Type::Name, [ast::Subscript::Index { index }]) = (&container.ty, written) {
             let arguments = vec![container, self.array_subscript(index)?];
             return Ok(call("name_subscript", arguments, Type::InternalChar, Body::Code(name_byte)));
+        }
+        if let (Some(Extended::Hstore), [ast::Subscript::Index { index }]) = (container.ty.extended(), written) {
+            let key = self.expression(index)?;
+            let key = self.coerce(key, &Type::Text, CastContext::Assignment)?;
+            let op = BinaryOp::from_symbol("->").expect("the symbol is short enough");
+            return self.binary(op, container, Typed::new(key, Type::Text));
         }
         let array = self.vector_as_array(container)?;
         let element_type = array.ty.element().ok_or_else(|| not_subscriptable(&array.ty))?.clone();
