@@ -30,6 +30,7 @@ mod selection;
 mod sequences;
 mod server;
 mod statistics;
+mod text_search;
 mod triggers;
 mod types;
 mod user_types;
@@ -45,7 +46,7 @@ pub(crate) use selection::Key;
 pub use selection::Selection;
 pub use server::operator_class_name;
 
-use crate::board::Lock;
+use crate::board::{Lock, SessionDefault};
 use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
 use crate::context::EvalContext;
 use crate::error::Error;
@@ -139,6 +140,8 @@ pub struct Sources<'a> {
 /// Asks all gateways of the database.
 pub trait Gateways {
     fn sessions(&self) -> Result<Vec<Shown>, Error>;
+    /// The settings of ALTER DATABASE and ALTER ROLE.
+    fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
     fn locks(&self) -> Result<Vec<Lock>, Error>;
     fn statements(&self) -> Result<Vec<StatementUse>, Error>;
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
@@ -235,6 +238,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         types::TABLES,
         casts::TABLES,
         operators::TABLES,
+        text_search::TABLES,
         index_statistics::TABLES,
         collations::TABLES,
         user_types::TABLES,
@@ -254,8 +258,8 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
 }
 
 impl Definition {
-    /// The OID in `tableoid`, in columns such as `pg_depend.classid`, and from a cast of its name to `regclass`. Clients
-    /// have PostgreSQL's OIDs compiled in.
+    /// The OID in `tableoid`, in columns such as `pg_depend.classid`, and from a cast of its name to `regclass`.
+    /// Clients have PostgreSQL's OIDs compiled in.
     fn class(&self) -> u32 {
         if self.oid < oids::FIRST_USER_OBJECT { self.oid } else { oids::system_table(self.oid) }
     }
@@ -386,6 +390,10 @@ mod tests {
     impl Gateways for OneSession {
         fn sessions(&self) -> Result<Vec<Shown>, Error> {
             Ok(vec![crate::statistics::Activity::new().shown(1, "ann")])
+        }
+
+        fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
+            Ok(vec![SessionDefault { role: None, name: "timezone".to_owned(), value: "UTC".to_owned() }])
         }
 
         fn locks(&self) -> Result<Vec<Lock>, Error> {

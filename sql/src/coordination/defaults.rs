@@ -43,6 +43,14 @@ impl Coordination {
         self.database.first_settings().into_iter().chain(chosen).collect()
     }
 
+    /// All committed defaults, not from the cache.
+    pub(crate) async fn stored_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
+        match self.database.require("a default") {
+            Ok(()) => repeated(|| self.read_defaults()).await,
+            Err(_) => Ok(Vec::new()),
+        }
+    }
+
     async fn read_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
         let mut transaction = self.begin()?;
         // Any set that answers has them.

@@ -408,6 +408,10 @@ impl virtual_tables::Gateways for StatementContext {
         blocking(&*self.database, self.remembered.coordination.sessions().map(Ok))
     }
 
+    fn session_defaults(&self) -> Result<Vec<crate::board::SessionDefault>, Error> {
+        blocking(&*self.database, self.remembered.coordination.stored_defaults())
+    }
+
     fn locks(&self) -> Result<Vec<Lock>, Error> {
         blocking(&*self.database, self.remembered.coordination.locks().map(Ok))
     }

@@ -173,7 +173,8 @@ impl Generator<'_> {
 async fn functions(session: &mut Session) -> Vec<Function> {
     let types = "array_to_string(ARRAY(SELECT format_type(t, NULL) FROM unnest(proargtypes) WITH ORDINALITY u (t, n) ORDER BY n), ',')";
     let sql = format!(
-        "SELECT proname, prokind, {types}, format_type(prorettype, NULL) FROM pg_proc WHERE proname !~ '{LEFT_OUT}' ORDER BY oid"
+        "SELECT proname, prokind, {types}, format_type(prorettype, NULL) FROM pg_proc WHERE proname !~ '{LEFT_OUT}' \
+         AND proname !~ '(recv|send|handler)$' AND 'cstring' NOT IN (format_type(prorettype, NULL), {types}) ORDER BY oid"
     );
     let rows = session.rows(&sql).await.unwrap().into_iter().map(|row| {
         let [name, kind, arguments, result] = Vec::from_iter(row.into_iter().flatten()).try_into().unwrap();

@@ -31,6 +31,7 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::acl_items::DEFINITIONS,
     super::bits::DEFINITIONS,
     super::describe::DEFINITIONS,
+    super::text_search_objects::DEFINITIONS,
     super::enums::DEFINITIONS,
     super::extensions::DEFINITIONS,
     super::hstore::DEFINITIONS,

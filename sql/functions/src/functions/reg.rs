@@ -46,7 +46,7 @@ macro_rules! definitions {
 }
 
 pub(super) const DEFINITIONS: &[Definition] =
-    definitions!("regproc" "regprocedure" "regoperator" "regnamespace" "regrole");
+    definitions!("regproc" "regprocedure" "regoperator" "regdictionary" "regnamespace" "regrole");
 
 const CSTRING: u32 = 2275;
 const INTERNAL: u32 = 2281;
@@ -168,6 +168,7 @@ pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<
     Ok(match (kind, procedure_by_oid(oid)) {
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
+        (Extended::Regdictionary, _) => super::dictionaries().find(|it| it.0 == oid).map(|(_, name, _)| name),
         (Extended::Regoperator, _) => {
             listed_operators().iter().find(|it| it.oid() == oid).map(|it| operator_signature(context, it))
         }
@@ -198,6 +199,7 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
             let name = unquoted(written);
             context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| no_schema(&name))?
         }
+        (_, Some(Extended::Regdictionary)) => super::text_search_objects::dictionary_oid(&unquoted(written))?,
         (_, Some(Extended::Regoperator)) => operator_oid(context, written)?,
         (_, Some(Extended::Regrole)) if unquoted(written) == oids::DATABASE_OWNER_NAME => oids::DATABASE_OWNER,
         (_, Some(Extended::Regrole)) => {
@@ -246,11 +248,18 @@ pub(super) fn function_oid(context: Context<'_>, written: &str, with_types: bool
         .transpose()?;
     let routines =
         routines.into_iter().flatten().filter(|it| types.as_ref().is_none_or(|types| it.input_oids() == *types));
-    let is_built_in = schema.is_none_or(|schema| schema == "pg_catalog");
+    let is_built_in = schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
+    let is_in_schema = |procedure: &&Procedure| match procedure.extension() {
+        None => is_built_in,
+        Some(name) => {
+            let extension = context.catalog().and_then(|catalog| catalog.extension(name));
+            extension.is_some_and(|it| is_built_in || schema.as_deref() == Some(it.schema_name()))
+        }
+    };
     let has_types = |procedure: &&Procedure| {
         types.as_ref().is_none_or(|types| procedure.parameters.iter().map(|p| p.ty.oid()).eq(types.iter().copied()))
     };
-    let built_in = overloads(&name).iter().filter(|_| is_built_in).filter(has_types).map(Procedure::oid);
+    let built_in = overloads(&name).iter().filter(is_in_schema).filter(has_types).map(Procedure::oid);
     match built_in.chain(routines.map(|routine| routine.id)).collect::<Vec<_>>()[..] {
         [only] => Ok(only),
         [first, ..] if with_types => Ok(first),

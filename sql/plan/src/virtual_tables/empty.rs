@@ -7,7 +7,6 @@ const fn catalog(name: &'static str, oid: u32, columns: &'static str) -> Definit
 }
 
 pub(super) static TABLES: &[Definition] = &[
-    catalog("pg_db_role_setting", 2964, "setdatabase oid, setrole oid, setconfig text[]"),
     catalog(
         "pg_event_trigger",
         3466,
@@ -89,18 +88,4 @@ pub(super) static TABLES: &[Definition] = &[
     catalog("pg_subscription_rel", 6102, "srsubid oid, srrelid oid, srsubstate char, srsublsn text"),
     catalog("pg_transform", 3576, "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc"),
     catalog("pg_user_mappings", 12327, "umid oid, srvid oid, srvname name, umuser oid, usename name, umoptions text[]"),
-    catalog("pg_ts_config", 3602, "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid"),
-    catalog("pg_ts_config_map", 3603, "mapcfg oid, maptokentype int4, mapseqno int4, mapdict oid"),
-    catalog(
-        "pg_ts_dict",
-        3600,
-        "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, dictinitoption text",
-    ),
-    catalog(
-        "pg_ts_parser",
-        3601,
-        "oid oid, prsname name, prsnamespace oid, prsstart regproc, prstoken regproc, prsend regproc, \
-         prsheadline regproc, prslextype regproc",
-    ),
-    catalog("pg_ts_template", 3764, "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc"),
 ];

@@ -183,8 +183,10 @@ system_table! {
         "prokind" "char" = entry.kind();
         "prosecdef" "bool" = entry.routine().is_some_and(|it| it.is_security_definer);
         "proleakproof" "bool" = entry.routine().is_some_and(|it| it.is_leakproof);
-        "proisstrict" "bool" = entry.routine().map_or(entry.built_in().is_none_or(Procedure::is_strict), |it| it.is_strict);
-        "proretset" "bool" = entry.routine().map_or(entry.built_in().is_some_and(|it| it.returns_set), |it| it.returns_set);
+        "proisstrict" "bool" =
+            entry.routine().map_or(entry.built_in().is_none_or(Procedure::is_strict), |it| it.is_strict);
+        "proretset" "bool" =
+            entry.routine().map_or(entry.built_in().is_some_and(|it| it.returns_set), |it| it.returns_set);
         "provolatile" "char" = entry.volatility();
         "proparallel" "char" = entry.routine().map_or("s", |it| ["s", "r", "u"][it.parallel as usize]);
         "pronargs" "int2" = number(entry.input_oids().len());

@@ -1,13 +1,27 @@
 //! Roles, their members, and privileges. No table shows a verifier.
 
+use std::collections::BTreeMap;
+
 use super::{Definition, Sources, array, system_table, text_array};
 use crate::catalog::{Acl, GridRole, Table, oids};
+use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
+use crate::settings::display_name;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] =
-    &[&ROLES, &AUTHID, &USER, &SHADOW, &GROUP, &MEMBERS, &DEFAULT_ACL, &TABLE_PRIVILEGES, &TABLE_GRANTS];
+pub(super) const TABLES: &[&Definition] = &[
+    &ROLES,
+    &AUTHID,
+    &USER,
+    &SHADOW,
+    &GROUP,
+    &MEMBERS,
+    &ROLE_SETTINGS,
+    &DEFAULT_ACL,
+    &TABLE_PRIVILEGES,
+    &TABLE_GRANTS,
+];
 
 fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
     let rights = sources.rights;
@@ -103,6 +117,29 @@ system_table! {
         "member" "oid" = Value::Oid(member.oid);
         "grantor" "oid" = Value::Oid(oids::USER);
         "admin_option" "bool" = *admin;
+    }
+}
+
+/// The settings that sessions of this database start with, by the OID of their role; 0 stands for all roles.
+fn role_settings(sources: &Sources<'_>) -> Result<BTreeMap<u32, Vec<String>>, Error> {
+    let mut by_role = BTreeMap::<u32, Vec<String>>::new();
+    for default in sources.others.session_defaults()? {
+        let role = match default.role.as_deref().map(|name| (name, sources.rights.shown(Some(name)))) {
+            None => 0,
+            Some((name, (oid, shown))) if name == shown => oid,
+            // The role was dropped.
+            Some(_) => continue,
+        };
+        by_role.entry(role).or_default().push(format!("{}={}", display_name(&default.name), default.value));
+    }
+    Ok(by_role)
+}
+
+system_table! {
+    ROLE_SETTINGS = "pg_catalog"."pg_db_role_setting"(2964), |sources| role_settings(sources)?, |(role, settings)| {
+        "setdatabase" "oid" = Value::Oid(sources.context.database_oid());
+        "setrole" "oid" = Value::Oid(role);
+        "setconfig" "text[]" = text_array(settings);
     }
 }
 

@@ -41,8 +41,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Applies the [`Marker`] at the end of a comment, and returns the text to store. A marker changes only a table that
-    /// has no primary key yet, as in a dump that is being restored; otherwise it is text like the rest.
+    /// Applies the [`Marker`] at the end of a comment, and returns the text to store. A marker changes only a table
+    /// that has no primary key yet, as in a dump that is being restored; otherwise it is text like the rest.
     async fn apply_marker<'t>(
         &mut self,
         target: &CommentTarget,

@@ -15,7 +15,7 @@ use crate::value::{Array, Datum, Dimension, Value};
 
 pub(super) const CODECS: Codecs = &[
     (&[Extended::Regproc, Extended::Regprocedure, Extended::Regnamespace, Extended::Regrole], Codec::of::<NamedOid>()),
-    (&[Extended::Regoperator], Codec::of::<NamedOid>()),
+    (&[Extended::Regoperator, Extended::Regdictionary], Codec::of::<NamedOid>()),
     (&[Extended::Int2Vector, Extended::OidVector], Codec::of::<Vector>()),
 ];
 

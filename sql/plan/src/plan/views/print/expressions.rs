@@ -435,7 +435,10 @@ impl Printer<'_> {
                 (callee, function.arguments.clone())
             }
             (_, Expr::Call(..)) => {
-                (self.callee(&call.name)?, self.binder.called_routine(call, &bound).unwrap_or_default().1)
+                let (found, types) = self.binder.called_routine(call, &bound).unzip();
+                // The expressions of a table have no pinned names.
+                let found = found.filter(|_| self.binder.views.pinned.is_none());
+                (found.or_else(|| self.callee(&call.name))?, types.unwrap_or_default())
             }
             (_, Expr::Aggregate(at)) if call.within_group.is_empty() => {
                 (self.callee(&call.name)?, level.aggregates[*at].function.arguments.clone())

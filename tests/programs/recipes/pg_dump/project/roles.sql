@@ -1,0 +1,3 @@
+CREATE ROLE dump_reader;
+CREATE ROLE dump_owner LOGIN CREATEDB;
+GRANT dump_reader TO dump_owner;
