@@ -352,7 +352,9 @@ impl Conversation {
             self.report_notices();
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
             for (at, column) in rows.columns().iter().enumerate() {
-                if matches!(column.ty, Type::Regclass | Type::Regtype) && !formats.is_binary(at) {
+                if matches!(column.ty.element().unwrap_or(&column.ty), Type::Regclass | Type::Regtype)
+                    && !formats.is_binary(at)
+                {
                     batch
                         .iter_mut()
                         .filter_map(|row| row.get_mut(at))

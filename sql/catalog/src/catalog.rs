@@ -191,7 +191,7 @@ pub struct Column {
     /// The id of the domain that it was declared with; `ty` is then the base type.
     #[serde(skip)]
     pub domain: Option<u32>,
-    /// The name of its ICU collation; `None` for byte order.
+    /// The name of its collation: `C`, `POSIX` or one of ICU. `None` for the default, which is byte order too.
     #[serde(skip)]
     pub collation: Option<Arc<str>>,
     /// NULL is refused.

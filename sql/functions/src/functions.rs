@@ -12,6 +12,7 @@ pub mod cast;
 pub mod logic;
 pub mod trigram;
 
+mod acl_items;
 mod arithmetic;
 mod arrays;
 mod ascii_regex;
@@ -23,6 +24,7 @@ mod date_make;
 mod date_parts;
 mod dates;
 mod definitions;
+mod describe;
 mod enums;
 mod extensions;
 mod hashes;
@@ -32,6 +34,7 @@ mod jsonpath;
 mod math;
 mod network;
 mod numeric_format;
+mod operator_list;
 mod operators;
 mod ordered_set;
 mod pattern;
@@ -47,6 +50,7 @@ mod sessions;
 mod sizes;
 mod strings;
 mod system;
+mod text_search_objects;
 mod time_format;
 mod timetz;
 mod user_types;
@@ -69,10 +73,11 @@ pub use aggregate::{
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
 pub use collation::{collated_case_mapping, collation_key, require_icu_collation, text_of_collation_key};
 pub use date_parts::extract;
+pub use operator_list::{ListedOperator, listed_operators};
 pub use operators::{require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
-pub use reg::{io_function, support_function};
+pub use reg::{SUPPORT_TYPES, SupportFunction, io_function, support_function, support_functions};
 pub use regexp::regex_is_unchanged;
 pub use registry::{
     Argument, Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
@@ -80,6 +85,7 @@ pub use registry::{
 };
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use system::{format_type, quote_literal};
+pub use text_search_objects::{DEFAULT_PARSER, dictionaries, token_dictionaries};
 pub use user_types::{Validator, domain_check, domain_type_of, domain_violation, user_type_name};
 
 /// How often a function may answer differently for the same arguments.

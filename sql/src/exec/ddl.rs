@@ -97,7 +97,7 @@ pub(crate) async fn run(
         Change::RenameSchema { name, to } => editor.rename_schema(name, to)?,
         Change::DropSchemas { names, if_exists, cascade } => editor.drop_schemas(names, *if_exists, *cascade).await?,
         Change::SetSchema { kind, name, if_exists, to } => editor.set_schema(*kind, name, *if_exists, to)?,
-        Change::Comment(target, text) => editor.comment(target, text.as_deref())?,
+        Change::Comment(target, text) => Box::pin(editor.comment(target, text.as_deref())).await?,
         Change::Type(statement) => Box::pin(editor.type_statement(statement)).await?,
         Change::Routine(statement) => Box::pin(editor.routine_statement(statement)).await?,
         Change::Trigger { table, name, action } => Box::pin(editor.trigger_statement(table, name, action)).await?,

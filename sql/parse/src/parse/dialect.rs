@@ -8,7 +8,7 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
-use sqlparser::ast::{CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOperator};
 use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -19,6 +19,39 @@ use super::string_calls;
 /// Whether it is the postfix operator ISNULL, which the library would read as an alias.
 pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
     matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
+}
+
+/// `left OPERATOR(schema.op) ANY (…)`, and the same with ALL, which the library refuses.
+fn quantified_operator(parser: &mut Parser, left: &Expr) -> Option<Result<Expr, ParserError>> {
+    let token = |n| &parser.peek_nth_token_ref(n).token;
+    let keyword = |n| if let Token::Word(word) = token(n) { word.keyword } else { Keyword::NoKeyword };
+    if keyword(0) != Keyword::OPERATOR || *token(1) != Token::LParen {
+        return None;
+    }
+    let end = if *token(3) == Token::Period { 5 } else { 3 };
+    let quantifier = keyword(end + 1);
+    if *token(end) != Token::RParen
+        || !matches!(quantifier, Keyword::ANY | Keyword::SOME | Keyword::ALL)
+        || *token(end + 2) != Token::LParen
+    {
+        return None;
+    }
+    let compare_op = match token(end - 1) {
+        Token::Eq => BinaryOperator::Eq,
+        Token::Neq => BinaryOperator::NotEq,
+        _ => BinaryOperator::PGCustomBinaryOperator((2..end).step_by(2).map(|n| token(n).to_string()).collect()),
+    };
+    let is_query = matches!(keyword(end + 3), Keyword::SELECT | Keyword::WITH | Keyword::VALUES);
+    (0..end + 3).for_each(|_| parser.advance_token());
+    let right = if is_query { parser.parse_query().map(Expr::Subquery) } else { parser.parse_expr() };
+    Some(right.and_then(|right| {
+        parser.expect_token(&Token::RParen)?;
+        let (left, right) = (Box::new(left.clone()), Box::new(right));
+        Ok(match quantifier {
+            Keyword::ALL => Expr::AllOp { left, compare_op, right },
+            _ => Expr::AnyOp { left, compare_op, right, is_some: quantifier == Keyword::SOME },
+        })
+    }))
 }
 
 /// `INTERVAL(p) 'text'` as the cast that it stands for. The library would drop the precision.
@@ -309,6 +342,9 @@ impl Dialect for QuorateDialect {
         if is_isnull(parser.peek_token_ref()) {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(expr.clone()))));
+        }
+        if let Some(quantified) = quantified_operator(parser, expr) {
+            return Some(quantified);
         }
         let negated = parser.peek_keyword(Keyword::NOT);
         let word = usize::from(negated);

@@ -27,7 +27,7 @@ impl Relation {
             name: column.name.clone(),
             ty: column.ty.clone(),
             number: column.number(),
-            collation: column.collation.clone(),
+            collation: super::collation::of_stored_column(column),
             declaration: Declaration::of(column.domain),
         };
         Relation {
@@ -37,6 +37,7 @@ impl Relation {
             columns: table.columns.iter().map(column).collect(),
             named: None,
             is_pinned: false,
+            system_oid: None,
             overlay: None,
         }
     }
@@ -50,7 +51,16 @@ impl Relation {
 
     pub(super) fn of_columns(alias: String, columns: impl IntoIterator<Item = impl Into<RelationColumn>>) -> Relation {
         let columns = columns.into_iter().map(Into::into).collect();
-        Relation { alias, schema: None, table: 0, columns, named: None, is_pinned: false, overlay: None }
+        Relation {
+            alias,
+            schema: None,
+            table: 0,
+            columns,
+            named: None,
+            is_pinned: false,
+            system_oid: None,
+            overlay: None,
+        }
     }
 }
 
@@ -132,7 +142,7 @@ impl Binder<'_> {
             self.need_system_table(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
             let mut relation = Relation::of_columns(name.name.clone(), columns);
-            relation.schema = Some(system.schema().to_owned());
+            (relation.schema, relation.system_oid) = (Some(system.schema().to_owned()), Some(system.class()));
             return Ok((Source::Virtual(system, Vec::new()), relation));
         }
         if let Some(sequence) = found.and_then(|found| self.catalog.sequence_by_id(found.oid())) {

@@ -128,9 +128,15 @@ impl Editor<'_> {
         if hash.iter().any(|column| !table.columns[*column].not_null) {
             return Err(refusal("a foreign key whose columns are NOT NULL"));
         }
-        let (Some(declared), Some(key)) = (table.row_index(), &mut table.primary_key) else {
+        if table.primary_key.is_none() {
             return Err(refusal("a primary key"));
-        };
+        }
+        self.extend_row_key(table, &hash).await.map(|()| hash)
+    }
+
+    /// Adds the hashed columns that the primary key lacks to the rows' key.
+    pub(super) async fn extend_row_key(&mut self, table: &mut Table, hash: &[usize]) -> Result<(), Error> {
+        let (Some(declared), Some(key)) = (table.row_index(), &mut table.primary_key) else { return Ok(()) };
         let lacking: Vec<usize> = hash.iter().copied().filter(|column| !key.columns.contains(column)).collect();
         if !lacking.is_empty() {
             key.columns.splice(0..0, lacking);
@@ -141,7 +147,7 @@ impl Editor<'_> {
             };
             table.indexes.insert(0, Index { id, storage_id: id, ..declared });
         }
-        Ok(hash)
+        Ok(())
     }
 
     pub(super) async fn alter_table(

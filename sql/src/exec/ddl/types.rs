@@ -7,7 +7,7 @@ use crate::keywords::quote_ident;
 use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
 use crate::parse::stored;
 use crate::parse::type_references::stored_name;
-use crate::plan::collation::icu_collation;
+use crate::plan::collation::recorded_collation;
 use crate::plan::expression::Expr;
 use crate::plan::name_scope::Clause;
 use crate::types::Type;
@@ -160,7 +160,7 @@ impl Editor<'_> {
             .with_detail(format!("{} depends on column \"{name}\"", self.describe(*user))));
         }
         table.columns[position].domain = *domain;
-        table.columns[position].collation = icu_collation(collation.as_deref(), ty)?;
+        table.columns[position].collation = recorded_collation(collation.as_deref(), ty, self.has_descriptors())?;
         (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
         match self
             .context

@@ -58,6 +58,8 @@ extended_types! {
     Regproc 24 1008 Numeric 4 ["regproc"];
     Regprocedure 2202 2207 Numeric 4 ["regprocedure"];
     Regnamespace 4089 4090 Numeric 4 ["regnamespace"];
+    Regdictionary 3769 3770 Numeric 4 ["regdictionary"];
+    Regoperator 2204 2209 Numeric 4 ["regoperator"];
     Regrole 4096 4097 Numeric 4 ["regrole"];
     Int4Range 3904 3905 Range -1 ["int4range"];
     NumRange 3906 3907 Range -1 ["numrange"];
