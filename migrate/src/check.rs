@@ -38,6 +38,18 @@ fn skip_option(label: &str) -> String {
     format!("--skip '{}'", label.replace('\'', r"'\''"))
 }
 
+/// The start of a statement, on one line. It ends before the first string if that can hold a password.
+fn excerpt(kind: &str, sql: &str) -> String {
+    let sql = Vec::from_iter(sql.split_whitespace()).join(" ");
+    let has_secrets = matches!(kind, "SUBSCRIPTION" | "USER MAPPING" | "SERVER" | "FOREIGN TABLE");
+    let secret = sql.find('\'').filter(|_| has_secrets);
+    let limit = sql.char_indices().nth(EXCERPT_CHARS).map(|(end, _)| end);
+    match secret.into_iter().chain(limit).min() {
+        Some(end) => format!("{} …", sql[..end].trim_end()),
+        None => sql,
+    }
+}
+
 impl Findings {
     pub(crate) fn has_refusals(&self) -> bool {
         !self.refusals.is_empty()
@@ -69,9 +81,7 @@ impl Findings {
                 cause
             }
             None => {
-                let sql = Vec::from_iter(step.sql.split_whitespace()).join(" ");
-                let cut = sql.char_indices().nth(EXCERPT_CHARS).map(|(end, _)| format!("{} …", &sql[..end]));
-                let reason = format!("{}\n  In:     {}", describe(report), cut.unwrap_or(sql));
+                let reason = format!("{}\n  In:     {}", describe(report), excerpt(&step.kind, &step.sql));
                 let advice = match (report.code(), step.kind.as_str()) {
                     ("42501", _) => "connect to the grid as a superuser, pass --no-owner and --no-privileges",
                     _ if step.creates.is_none() => "change this property in the source",
@@ -168,4 +178,16 @@ pub(crate) async fn run(plan: &Plan, source: &Source, staging: &mut Staging) -> 
         ));
     }
     Ok(findings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_quotes_no_connection_string() {
+        let sql = "CREATE SUBSCRIPTION s\n CONNECTION 'password=secret' PUBLICATION p;";
+        assert_eq!(excerpt("SUBSCRIPTION", sql), "CREATE SUBSCRIPTION s CONNECTION …");
+        assert_eq!(excerpt("VIEW", "CREATE VIEW v AS\n SELECT 'a';"), "CREATE VIEW v AS SELECT 'a';");
+    }
 }

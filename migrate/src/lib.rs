@@ -103,7 +103,8 @@ pub async fn run(args: Args) -> u8 {
                 Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("interrupted".to_owned())),
             };
             if let Err(error) = staging.discard().await {
-                say(&format!("The database {} could not be dropped ({error}). The next run drops it.", staging.name()));
+                let name = staging.name();
+                say(&format!("{name} could not be dropped ({error}). The next run without --check drops it."));
             }
             outcome
         }

@@ -47,8 +47,9 @@ impl Plan {
         if !matches!(source.time_zone.as_str(), "UTC" | "Etc/UTC" | "GMT") {
             all.push(setting(&database, "TimeZone", &source.time_zone));
         }
-        all.extend(entries.into_iter().map(|entry| retarget(entry, &source.quoted_name, &database)));
+        all.extend(entries.into_iter().map(|entry| retarget(entry, &source.name, &database)));
         let mut plan = Plan::select(all, skip);
+        plan.restore_time_zone(&source.time_zone);
         plan.skipped.extend(skip.iter().find(|label| *label == LARGE_OBJECTS).cloned());
         match skip.iter().find(|label| !plan.skipped.contains(label)) {
             Some(label) => Err(Error::Invalid(format!("--skip {label:?} matches no object; copy a name from --check"))),
@@ -56,23 +57,43 @@ impl Plan {
         }
     }
 
+    /// Rows are copied in UTC, but materialized views and constraints must be evaluated in the database's time zone.
+    fn restore_time_zone(&mut self, time_zone: &str) {
+        let Some(setting) = self.steps.iter().find(|step| step.label == "SETTING TimeZone") else { return };
+        let step = Step {
+            label: setting.label.clone(),
+            kind: setting.kind.clone(),
+            sql: format!("SET TimeZone = {}", literal(time_zone)),
+            phase: Phase::AfterRows,
+            creates: None,
+            dependencies: Vec::from_iter(setting.creates),
+        };
+        self.steps.insert(self.steps.partition_point(|step| step.phase == Phase::BeforeRows), step);
+    }
+
     fn select(entries: Vec<Entry>, skip: &[String]) -> Plan {
-        let (mut plan, mut skipped_kinds) = (Plan::default(), BTreeMap::<u32, String>::new());
+        let (mut plan, mut skipped_ids) = (Plan::default(), BTreeSet::new());
+        let tables = entries.iter().filter(|entry| entry.kind == "TABLE");
+        let tables = BTreeMap::from_iter(tables.map(|table| (table.id, format!("{} ", table.name))));
         for entry in entries {
             let label = format!("{} {}", entry.kind, entry.name);
             // Rows and access rules are never lost as a side effect of skipping, for example, a function.
-            let follows = |kind: &String| match entry.kind.as_str() {
+            let follows = match entry.kind.as_str() {
                 "TABLE" => false,
-                "POLICY" => kind == "TABLE",
-                _ => true,
+                // A policy also depends on the tables that it reads. Its name starts with that of its own table.
+                "POLICY" => {
+                    let is_own = |id: &&u32| tables.get(*id).is_some_and(|table| entry.name.starts_with(table));
+                    let own = Vec::from_iter(entry.dependencies.iter().filter(is_own));
+                    !own.is_empty() && own.into_iter().all(|id| skipped_ids.contains(id))
+                }
+                _ => entry.dependencies.iter().any(|id| skipped_ids.contains(id)),
             };
-            let is_skipped =
-                skip.contains(&label) || entry.dependencies.iter().filter_map(|id| skipped_kinds.get(id)).any(follows);
+            let is_skipped = follows || skip.contains(&label);
             // The statements of these entries do not depend on each other.
             let is_list = matches!(entry.kind.as_str(), "ACL" | "DEFAULT ACL" | "DATABASE PROPERTIES");
             if is_skipped {
                 plan.skipped.push(label);
-                skipped_kinds.insert(entry.id, entry.kind);
+                skipped_ids.insert(entry.id);
                 continue;
             }
             // Adding a primary key rewrites a table, so it is added while the table is empty.
@@ -112,12 +133,17 @@ fn setting(database: &str, name: &str, value: &str) -> Entry {
 fn retarget(mut entry: Entry, source: &str, staging: &str) -> Entry {
     let is_property = matches!(entry.kind.as_str(), "ACL" | "COMMENT" | "SECURITY LABEL");
     if entry.kind.starts_with("DATABASE") || (is_property && entry.name.starts_with("DATABASE ")) {
-        let (old, new) = (format!(" DATABASE {source} "), format!(" DATABASE {staging} "));
+        // Whether pg_dump quotes a name depends on the keywords of its own version.
+        let spellings = [identifier(source), source.to_owned()].map(|name| format!(" DATABASE {name} "));
+        let new = format!(" DATABASE {staging} ");
         // A template could not be dropped after a failure.
         entry.statements.retain(|sql| !sql.starts_with("CREATE ") && !sql.ends_with(" IS_TEMPLATE = true;"));
         // The original statement is never run: it would change another database.
-        entry.statements.retain(|sql| sql.contains(&old));
-        entry.statements.iter_mut().for_each(|sql| *sql = sql.replacen(&old, &new, 1));
+        let rewrite = |sql: &String| {
+            let (_, old) = spellings.iter().filter_map(|old| Some((sql.find(old.as_str())?, old))).min()?;
+            Some(sql.replacen(old.as_str(), &new, 1))
+        };
+        entry.statements = entry.statements.iter().filter_map(rewrite).collect();
     }
     entry
 }
@@ -145,15 +171,15 @@ mod tests {
                 entry(1, "FUNCTION", &[], &["CREATE"]),
                 entry(2, "TABLE", &[1], &["CREATE", "ALTER"]),
                 entry(3, "INDEX", &[1, 2], &["CREATE"]),
-                entry(4, "POLICY", &[1, 2], &["CREATE"]),
+                Entry { name: "n2 p".to_owned(), ..entry(4, "POLICY", &[1, 2], &["CREATE"]) },
                 entry(5, "CONSTRAINT", &[2], &["ADD CONSTRAINT k PRIMARY KEY (id);"]),
             ];
             let plan = Plan::select(entries, &[skip.to_owned()]);
             (Vec::from_iter(plan.steps.iter().map(|step| step.label.as_str())).join(", "), plan.creates("2"))
         };
-        assert_eq!(plan("FUNCTION n1"), ("TABLE n2, TABLE n2 #2, CONSTRAINT n5, POLICY n4".into(), true));
+        assert_eq!(plan("FUNCTION n1"), ("TABLE n2, TABLE n2 #2, CONSTRAINT n5, POLICY n2 p".into(), true));
         assert_eq!(plan("TABLE n2"), ("FUNCTION n1".into(), false));
-        assert_eq!(plan("TABLE n2 #2"), ("FUNCTION n1, TABLE n2, CONSTRAINT n5, INDEX n3, POLICY n4".into(), true));
+        assert_eq!(plan("TABLE n2 #2"), ("FUNCTION n1, TABLE n2, CONSTRAINT n5, INDEX n3, POLICY n2 p".into(), true));
     }
 
     #[test]
@@ -161,5 +187,31 @@ mod tests {
         let statements = ["CREATE DATABASE shop WITH x;", "ALTER ROLE a IN DATABASE shop SET b TO ' DATABASE shop ';"];
         let entry = retarget(entry(1, "DATABASE", &[], &statements), "shop", "\"new\"");
         assert_eq!(entry.statements, ["ALTER ROLE a IN DATABASE \"new\" SET b TO ' DATABASE shop ';"]);
+    }
+
+    #[test]
+    fn a_policy_stays_when_a_table_that_it_reads_is_skipped() {
+        let policy = Entry { name: "n1 p".to_owned(), ..entry(3, "POLICY", &[1, 2], &["CREATE"]) };
+        let entries = vec![entry(1, "TABLE", &[], &["CREATE"]), entry(2, "TABLE", &[], &["CREATE"]), policy];
+        assert_eq!(Plan::select(entries, &["TABLE n2".to_owned()]).skipped, ["TABLE n2"]);
+    }
+
+    #[test]
+    fn materialized_views_are_refreshed_in_the_time_zone_of_the_source() {
+        let after_rows = |skip: &[String]| {
+            let refresh = entry(1, "MATERIALIZED VIEW DATA", &[], &["REFRESH"]);
+            let mut plan = Plan::select(vec![setting("d", "TimeZone", "Asia/Tokyo"), refresh], skip);
+            plan.restore_time_zone("Asia/Tokyo");
+            Vec::from_iter(plan.steps.into_iter().filter(|step| step.phase == Phase::AfterRows).map(|step| step.sql))
+        };
+        assert_eq!(after_rows(&[]), ["SET TimeZone = 'Asia/Tokyo'", "REFRESH"]);
+        assert_eq!(after_rows(&["SETTING TimeZone".to_owned()]), ["REFRESH"]);
+    }
+
+    #[test]
+    fn the_name_of_the_database_is_found_with_and_without_quotes() {
+        let statements = ["ALTER DATABASE json OWNER TO a;", "ALTER DATABASE \"json\" OWNER TO a;"];
+        let entry = retarget(entry(1, "DATABASE", &[], &statements), "json", "new");
+        assert_eq!(entry.statements, ["ALTER DATABASE new OWNER TO a;"; 2]);
     }
 }

@@ -1,6 +1,6 @@
 //! The source database: one read-only transaction, whose snapshot pg_dump shares, and the facts read from its catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_shell::wire::Target;
 
@@ -39,8 +39,7 @@ pub(crate) struct Source {
     pub(crate) session: Session,
     pub(crate) snapshot: String,
     pub(crate) major_version: u32,
-    /// The database's name as pg_dump spells it.
-    pub(crate) quoted_name: String,
+    pub(crate) name: String,
     pub(crate) ctype: String,
     /// The default collation, unless it sorts by bytes.
     pub(crate) linguistic_collation: Option<String>,
@@ -66,26 +65,28 @@ impl Source {
         session.apply_settings().await?;
 
         // TRUNCATE and table rewrites ignore snapshots, so the locks come first. LOCK does not take the snapshot.
-        let names = session.rows(&format!("SELECT name FROM {RELATIONS} WHERE relkind IN ('r', 'p')")).await?;
-        let locks = names.iter().map(|[name]| format!("LOCK TABLE ONLY {name} IN ACCESS SHARE MODE;"));
+        let tables = format!("SELECT oid, name FROM {RELATIONS} WHERE relkind IN ('r', 'p')");
+        let locked = session.rows(&tables).await?;
+        let locks = locked.iter().map(|[_, name]| format!("LOCK TABLE ONLY {name} IN ACCESS SHARE MODE;"));
         session
             .query(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; {}", String::from_iter(locks)))
             .await?;
         let [snapshot] = session.row("SELECT pg_export_snapshot()").await?;
+        verify_locked(&locked, &session.rows(&tables).await?)?;
 
         // The catalog's columns for locales differ between versions, so the order itself is tested.
-        let database = "SELECT quote_ident(datname), datctype,
+        let database = "SELECT datname, datctype,
                 coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datcollate::text),
                 'B'::text < 'a'::text AND 'a c'::text < 'ab'::text, EXISTS (SELECT FROM pg_largeobject_metadata)
             FROM pg_database d WHERE datname = current_database()";
-        let [quoted_name, ctype, collation, sorts_by_bytes, has_large_objects] = session.row(database).await?;
+        let [name, ctype, collation, sorts_by_bytes, has_large_objects] = session.row(database).await?;
         Ok(Source {
             tables: read_tables(&mut session).await?,
             sequences: read_sequences(&mut session).await?,
             session,
             snapshot,
             major_version,
-            quoted_name,
+            name,
             ctype,
             linguistic_collation: (sorts_by_bytes != "t").then_some(collation),
             has_standard_strings: standard_strings == "on",
@@ -93,6 +94,18 @@ impl Source {
             time_zone,
             has_large_objects: has_large_objects == "t",
         })
+    }
+}
+
+/// Refuses a snapshot with a table that appeared while the locks were awaited. Both lists hold OIDs and names.
+fn verify_locked(locked: &[[String; 2]], in_snapshot: &[[String; 2]]) -> Result<(), Error> {
+    let locked = BTreeSet::from_iter(locked);
+    match in_snapshot.iter().find(|table| !locked.contains(table)) {
+        Some([_, name]) => Err(Error::Invalid(format!(
+            "the table {name} was created or renamed while the source was being locked; stop schema changes there, \
+             and retry"
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -128,4 +141,17 @@ async fn read_sequences(session: &mut Session) -> Result<Vec<Sequence>, Error> {
         sequences.push(Sequence { oid, name, last_value, is_called: is_called == "t" });
     }
     Ok(sequences)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_without_a_lock_is_refused() {
+        let table = |oid: &str, name: &str| [oid.to_owned(), name.to_owned()];
+        let locked = [table("1", "a"), table("2", "b")];
+        assert!(verify_locked(&locked, &[table("2", "b"), table("1", "a")]).is_ok());
+        assert!(verify_locked(&locked, &[table("1", "a"), table("2", "b"), table("3", "c")]).is_err());
+    }
 }

@@ -62,6 +62,14 @@ impl Staging {
         result
     }
 
+    /// The staging databases to drop first. A check drops none: a run has no session in its own just before the rename.
+    fn leftovers<'a>(&self, databases: &'a [String], is_check: bool) -> Vec<&'a String> {
+        let is_suffix = |suffix: &str| {
+            self.prefix.len() + suffix.len() == self.name.len() && suffix.bytes().all(|byte| byte.is_ascii_hexdigit())
+        };
+        databases.iter().filter(|name| !is_check && name.strip_prefix(&self.prefix).is_some_and(is_suffix)).collect()
+    }
+
     /// Verifies that the final name is valid and free, and drops the leftovers of killed runs.
     pub(crate) async fn prepare(&self, is_check: bool) -> Result<(), Error> {
         let name = &self.target.database;
@@ -80,9 +88,7 @@ impl Staging {
             }
             say(&format!("Warning: {why}"));
         }
-        for leftover in
-            databases.iter().filter(|other| other.starts_with(&self.prefix) && other.len() == self.name.len())
-        {
+        for leftover in self.leftovers(&databases, is_check) {
             // Without FORCE, the session of a concurrent run protects its database.
             match self.administer(&format!("DROP DATABASE IF EXISTS {}", identifier(leftover))).await {
                 Err(error) if error.code() == Some("55006") => {
@@ -144,5 +150,20 @@ impl Staging {
         })?;
         self.may_exist = false;
         Ok(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_copy_drops_leftovers_and_only_those_of_its_name() {
+        let staging = |name: &str| Staging::new(format!("postgres://ann@127.0.0.1/{name}").parse().unwrap());
+        let own = staging("shop");
+        let databases =
+            [staging("shop").name, staging("shop2").name, format!("{}_keep_it", own.prefix), "shop".to_owned()];
+        assert_eq!(own.leftovers(&databases, false), [&databases[0]]);
+        assert!(own.leftovers(&databases, true).is_empty());
     }
 }
