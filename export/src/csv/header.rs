@@ -52,7 +52,9 @@ pub(super) fn find(sample: &[u8], table: &Table, options: &CsvOptions) -> Result
         let mut records = Records::new(sample, delimiter);
         records.skip_to(line)?;
         if records.read(&mut record).unwrap_or(false) && !record.is_blank() {
-            let names = Vec::from_iter(record.fields().map(|name| name.unwrap_or_default().to_owned()));
+            let unmarked =
+                |name: &str| name.strip_prefix('\'').filter(|_| options.is_spreadsheet).unwrap_or(name).to_owned();
+            let names = Vec::from_iter(record.fields().map(|name| unmarked(name.unwrap_or_default())));
             let columns = names.iter().filter_map(|name| Some(&table.column(name)?.name));
             let matches = BTreeSet::from_iter(columns).len();
             candidates.push(Candidate { line, delimiter, names, matches });
@@ -62,7 +64,13 @@ pub(super) fn find(sample: &[u8], table: &Table, options: &CsvOptions) -> Result
         return Err(Error::Invalid("the file has no header line with the column names".to_owned()));
     };
     let has_same_shape = |other: &Candidate| other.delimiter != first.delimiter || other.names.len() == 1;
-    let is_header = first.matches == first.names.len() && (first.matches > 1 || candidates.iter().all(has_same_shape));
+    let is_skipped = |name: &String| {
+        options.skipped_columns.iter().any(|skipped| skipped.trim().to_lowercase() == name.trim().to_lowercase())
+    };
+    // Rows below a complete header are data, even if their values are column names.
+    let is_header = first.matches > 0
+        && first.names.iter().all(|name| table.column(name).is_some() || (is_skipped(name) && !name.is_empty()))
+        && (first.names.len() > 1 || candidates.iter().all(has_same_shape));
     let rank = |candidate: &&Candidate| (Reverse(candidate.matches), candidate.line);
     let best = candidates.iter().min_by_key(rank).filter(|_| !is_header).unwrap_or(first);
     let columns = || Vec::from_iter(table.columns.iter().map(|column| column.name.as_str())).join(", ");
@@ -75,13 +83,7 @@ pub(super) fn find(sample: &[u8], table: &Table, options: &CsvOptions) -> Result
         )));
     }
     let field = |name: &String| match table.column(name) {
-        _ if options
-            .skipped_columns
-            .iter()
-            .any(|skipped| skipped.trim().to_lowercase() == name.trim().to_lowercase()) =>
-        {
-            Ok(Field::Skipped)
-        }
+        _ if is_skipped(name) => Ok(Field::Skipped),
         Some(column) => Ok(Field::Column(column.clone())),
         None if name.trim().is_empty() => Ok(Field::Unnamed),
         None => Err(Error::Invalid(format!(

@@ -51,8 +51,8 @@ struct Survey {
     dates: Evidence,
     /// COPY would refuse a value or a line as it is.
     needs_conversion: bool,
-    /// A value with a comma, or one for an integer column, is ambiguous; so the decimal point is no safe default.
-    doubts_point: bool,
+    /// The first line with a quote in the middle of a value.
+    stray_quote: Option<u64>,
     empty_rows: u64,
 }
 
@@ -74,10 +74,7 @@ impl Survey {
                     (Some(_), None) => &mut self.numbers.usual,
                     (None, Some(_)) => &mut self.numbers.other,
                     (point, comma) if point == comma => return Ok(()),
-                    _ => {
-                        self.doubts_point |= !is_sql;
-                        &mut self.numbers.ambiguous
-                    }
+                    _ => &mut self.numbers.ambiguous,
                 }
             }
             Kind::Date => match values::date_clue(text) {
@@ -201,6 +198,7 @@ impl Input {
         let mut survey = Survey::default();
         self.scan(|record| {
             let (line, found, expected) = (record.line, record.fields().len(), self.kinds.len());
+            survey.stray_quote = survey.stray_quote.or(record.has_stray_quote.then_some(line));
             if record.is_blank() {
                 survey.empty_rows += u64::from(self.could_be_row(record));
                 return Ok(true);
@@ -234,19 +232,27 @@ impl Input {
 
     fn settle(&mut self, survey: &Survey) -> Result<(), Error> {
         let (header, options) = (&self.header, &self.options);
-        let has_commas = header.delimiter == b',';
         // COPY accepts such a file, so its meaning is established.
-        let is_standard = has_commas
+        let is_standard = header.delimiter == b','
             && self.encoding == UTF_8
             && !header.has_title
             && !header.fields.iter().any(|field| matches!(field, Field::Unnamed))
             && !survey.needs_conversion
             && survey.dates.other.is_none();
+        if let Some(line) = survey.stray_quote {
+            let remedy = "put a value that contains quotes in quotes, and double its own";
+            if !is_standard {
+                return Err(Error::Invalid(format!("line {line} has a quote in the middle of a value; {remedy}")));
+            }
+            self.notes.push(format!(
+                "quotes in the middle of a value (line {line}) were removed, and lines between them joined; {remedy}"
+            ));
+        }
         self.decimal = match options.decimal {
             Some(mark) => mark,
             None => {
-                let (may_default, remedy) = (has_commas && !survey.doubts_point, "-decimal point or -decimal comma");
-                if survey.numbers.decide(may_default, "the decimal mark", remedy)? { ',' } else { '.' }
+                let remedy = "-decimal point or -decimal comma";
+                if survey.numbers.decide(is_standard, "the decimal mark", remedy)? { ',' } else { '.' }
             }
         };
         let remedy = "-date-order dmy, mdy or ymd";

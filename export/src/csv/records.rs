@@ -12,6 +12,8 @@ const RECORD_BYTES_MAX: usize = 256 << 20;
 pub(super) struct Record {
     /// The line on which it starts, counted from 1.
     pub(super) line: u64,
+    /// A field has text outside its quotes, so the quotes may have been meant as text.
+    pub(super) has_stray_quote: bool,
     text: String,
     /// For each field, its end in `text` and whether it had quotes.
     ends: Vec<(usize, bool)>,
@@ -70,6 +72,7 @@ impl<R: BufRead> Records<R> {
         text.clear();
         record.ends.clear();
         record.line = self.line;
+        record.has_stray_quote = false;
         let unclosed = |line: u64| {
             Error::Invalid(format!(
                 "line {line}: a quote is not closed; put a value that contains quotes in quotes, and double its own"
@@ -91,6 +94,7 @@ impl<R: BufRead> Records<R> {
                 _ if in_quotes => text.push(byte),
                 // COPY opens quotes anywhere in a field. Tools that write other separators mean `5" disk` literally.
                 b'"' if self.delimiter == b',' || had_quotes || text[start..].trim_ascii().is_empty() => {
+                    record.has_stray_quote |= !follows_quote && !text[start..].trim_ascii().is_empty();
                     text.extend(follows_quote.then_some(b'"'));
                     (in_quotes, had_quotes) = (true, true);
                 }
@@ -100,7 +104,10 @@ impl<R: BufRead> Records<R> {
                     record.ends.push((text.len(), std::mem::take(&mut had_quotes)));
                     start = text.len();
                 }
-                _ => text.push(byte),
+                _ => {
+                    record.has_stray_quote |= had_quotes && !byte.is_ascii_whitespace();
+                    text.push(byte);
+                }
             }
             if text.len() + record.ends.len() * size_of::<(usize, bool)>() > RECORD_BYTES_MAX {
                 let too_long = Error::Invalid(format!("line {}: the row is too long", record.line));

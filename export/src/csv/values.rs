@@ -118,7 +118,12 @@ pub(super) fn date_clue(text: &str) -> DateClue {
             _ => DateClue::Ambiguous { fits_month_first: true },
         })
     };
-    text.split([' ', ',']).find_map(clue).unwrap_or(DateClue::None)
+    // Spaces may separate the fields too, as in `1. 2. 2024`.
+    let spaced = || {
+        let fields = text.split([' ', ',', '/', '.', '-']).filter(|field| !field.is_empty() && !field.contains(':'));
+        clue(&Vec::from_iter(fields.take(3)).join("/"))
+    };
+    text.split([' ', ',']).find_map(clue).or_else(spaced).unwrap_or(DateClue::None)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use futures::TryStreamExt as _;
 use tokio_postgres::Client;
 
 use super::records::{Record, Records};
-use super::values::Kind;
+use super::values::{Kind, is_whole};
 use crate::Error;
 use crate::tables::Table;
 
@@ -54,7 +54,9 @@ fn for_spreadsheet(line: &[u8], kinds: impl Iterator<Item = Kind>) -> Result<Str
             (Some(text), Kind::Text | Kind::NeverBlank) => {
                 format!("\"{}{}\"", if needs_mark(text) { "'" } else { "" }, text.replace('"', "\"\""))
             }
-            (Some(text), Kind::Integer) if text.trim_start_matches('-').len() > SPREADSHEET_DIGITS => {
+            (Some(text), Kind::Integer | Kind::Fraction)
+                if is_whole(text) && text.trim_start_matches('-').len() > SPREADSHEET_DIGITS =>
+            {
                 format!("'{text}")
             }
             (Some(text @ ("-infinity" | "-Infinity")), _) => format!("'{text}"),
@@ -98,5 +100,7 @@ mod tests {
         let kinds = [Kind::Text, Kind::Text, Kind::Text, Kind::Integer, Kind::Integer];
         let line = for_spreadsheet(b"\"=\"\"a\"\"\",,\"\",-5,1234567890123456\n", kinds.into_iter()).unwrap();
         assert_eq!(line, "\"'=\"\"a\"\"\",,\"\",-5,'1234567890123456\r\n");
+        let line = for_spreadsheet(b"1234567890123456,0.1234567890123456\n", [Kind::Fraction; 2].into_iter()).unwrap();
+        assert_eq!(line, "'1234567890123456,0.1234567890123456\r\n");
     }
 }

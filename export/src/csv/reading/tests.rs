@@ -120,3 +120,37 @@ fn rows_map_back_to_lines() {
     let input = open(b"Title\r\nid,full_name\r\n1,\"a\r\nb\"\r\n\r\n2,c\r\n", &CsvOptions::default()).unwrap();
     assert_eq!([1, 2, 3].map(|row| input.line_of(row)), [Some(3), Some(6), None]);
 }
+
+#[test]
+fn only_a_file_that_copy_accepts_has_a_default_decimal_mark() {
+    for file in ["day,price\n31.01.2024,1.234\n", "Preise\nprice\n1.234\n"] {
+        assert!(rows(file).contains("-decimal"), "{file:?}");
+    }
+}
+
+#[test]
+fn dates_with_spaces_have_an_order_too() {
+    for date in ["01 02 2024", "1. 2. 2024", "1. 2. 2024 10:30"] {
+        assert!(rows(format!("id;day\n1;{date}\n")).contains("-date-order"), "{date}");
+    }
+    for date in ["1 Feb 2024", "Feb 1 2024 10:30", "2024-02-01 10:30:00.5+01", "10:30:00.5 2024-02-01"] {
+        assert_eq!(rows(format!("id;day\n1;{date}\n")), format!("1|{date}\n"));
+    }
+}
+
+#[test]
+fn stray_quotes_never_join_rows_silently() {
+    for file in ["id\tfull_name\n1\t\"Al\n2\t5\" disk\n", "Disks\nid,full_name\n1,5\" disk\n2,3\" disk\n"] {
+        assert!(rows(file).contains("quote in the middle"), "{file:?}");
+    }
+    let notes = |file: &str| open(file.as_bytes(), &CsvOptions::default()).unwrap().notes;
+    assert!(notes("id,full_name\n1,5\" disk\n2,3\" disk\n")[0].contains("line 2"));
+    assert!(notes("id;full_name\n1; \"5\"\" disk\" \n2;\"\"\"\"\n").is_empty());
+}
+
+#[test]
+fn a_header_may_have_skipped_and_marked_names() {
+    let options = CsvOptions { skipped_columns: vec!["kind".into()], is_spreadsheet: true, ..CsvOptions::default() };
+    assert_eq!(rows_with("full_name,kind\na,b\nid,price\n", &options), "a\nid\n");
+    assert_eq!(rows_with("'id,full_name\n1,a\n", &options), "1|a\n");
+}
