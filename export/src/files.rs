@@ -45,8 +45,12 @@ fn table_of(path: &Path) -> Option<(String, Format)> {
     Some((percent_decode_str(stem).decode_utf8().ok()?.into_owned(), format))
 }
 
-/// See [`crate::import`].
-pub(crate) fn find(from: &Path, named: &[String]) -> Result<Vec<(String, PathBuf, Format)>, Error> {
+/// See [`crate::import`]. `belongs` tells whether a table is the named one, or a partition of it.
+pub(crate) fn find(
+    from: &Path,
+    named: &[String],
+    belongs: impl Fn(&str, &str) -> bool,
+) -> Result<Vec<(String, PathBuf, Format)>, Error> {
     let invalid = |why: String| Err(Error::Invalid(why).about(from));
     let about = |error: std::io::Error| Error::from(error).about(from);
     if !fs::metadata(from).map_err(about)?.is_dir() {
@@ -60,7 +64,8 @@ pub(crate) fn find(from: &Path, named: &[String]) -> Result<Vec<(String, PathBuf
     let mut found = Vec::new();
     for entry in fs::read_dir(from).map_err(about)? {
         let path = entry.map_err(about)?.path();
-        let wanted = table_of(&path).filter(|(table, _)| named.is_empty() || named.contains(table));
+        let wanted =
+            table_of(&path).filter(|(table, _)| named.is_empty() || named.iter().any(|name| belongs(table, name)));
         found.extend(wanted.map(|(table, format)| (table, path, format)));
     }
     found.sort_by(|one, other| one.1.cmp(&other.1));
@@ -72,7 +77,7 @@ pub(crate) fn find(from: &Path, named: &[String]) -> Result<Vec<(String, PathBuf
             "table {table:?} has both CSV and Parquet files here; specify the file, or move one away"
         ));
     }
-    match named.iter().find(|table| found.iter().all(|(other, ..)| other != *table)) {
+    match named.iter().find(|table| found.iter().all(|(other, ..)| !belongs(other, table))) {
         Some(missing) => invalid(format!("there is no file for table {missing:?}")),
         None if found.is_empty() => invalid("the directory has no .csv or .parquet file".to_owned()),
         None => Ok(found),

@@ -94,7 +94,7 @@ pub async fn export(
         None => client.query_one("CALL epoch_create()", &[]).await?.try_get::<_, i64>(0)?.unsigned_abs(),
     };
     client.batch_execute(&format!("{SETTINGS}; BEGIN AS OF SYSTEM TIME {epoch}")).await?;
-    let tables = tables::read(client, named).await?;
+    let tables = tables::leaves(tables::read(client).await?, named)?;
     let names = tables.iter().map(|table| files::name(&table.name, format));
     let (mut drafts, mut done) = (files::Drafts::new(directory, names)?, Vec::new());
     for (number, table) in tables.iter().enumerate() {
@@ -122,10 +122,14 @@ pub async fn import(
     named: &[String],
     options: &CsvOptions,
 ) -> Result<Vec<Transferred>, Error> {
-    let files = files::find(from, named)?;
     client.batch_execute(&format!("{SETTINGS}; BEGIN; SET CONSTRAINTS ALL DEFERRED")).await?;
+    let all = tables::read(client).await?;
+    let belongs =
+        |own: &str, name: &str| own == name || all.iter().any(|table| table.name == own && table.belongs_to(name));
+    let files = files::find(from, named, belongs)?;
     let names = Vec::from_iter(files.iter().map(|(table, ..)| table.clone()));
-    let (tables, mut done) = (tables::parents_first(tables::read(client, &names).await?), Vec::new());
+    let wanted = tables::select(all, &names, |table| names.contains(&table.name))?;
+    let (tables, mut done) = (tables::parents_first(wanted), Vec::new());
     for table in &tables {
         for (_, path, format) in files.iter().filter(|(name, ..)| *name == table.name) {
             let imported = match format {
