@@ -433,6 +433,14 @@ pub enum Operation {
         /// The spans.
         spans: Vec<Span>,
     },
+    /// Releases some exclusive locks of a transaction that goes on. From feature level 3 on. Any time; answered by
+    /// [`Reply::Done`].
+    UnlockKeys {
+        /// The transaction.
+        txn: TxnId,
+        /// Keys that it does not hold are ignored.
+        keys: Vec<Bytes>,
+    },
 }
 
 impl Operation {

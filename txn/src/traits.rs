@@ -106,6 +106,19 @@ pub trait Sets: Send + Sync {
     /// either: no copy of it is left under way.
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError>;
 
+    /// The instance that probably leads a set, if [`Sets::call_batch`] can reach it.
+    fn leader_instance(&self, set: SetId) -> Option<u32> {
+        let _ = set;
+        None
+    }
+
+    /// Sends repeatable requests to one instance in one message, without searching for leaders. The responses have the
+    /// order of the requests. A request without a response may have been executed.
+    async fn call_batch(&self, instance: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
+        let _ = (instance, requests);
+        Vec::new()
+    }
+
     /// The vote that this instance's own element of a set holds now, if it has one.
     fn voucher(&self, set: SetId) -> Option<Voucher> {
         let _ = set;

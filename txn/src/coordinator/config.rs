@@ -30,6 +30,11 @@ pub struct Config {
     pub staged_batch: usize,
     /// Outcomes and unlocks that are on their way to one set at a time.
     pub outcomes_in_flight: usize,
+    /// Requests to at least so many sets are sent with one message per instance. Fewer gain more from sharing their
+    /// snapshot requests with other sessions.
+    pub batch_sets_min: usize,
+    /// How long such a message may take before its requests are sent one by one, which finds new leaders.
+    pub batch_timeout: Duration,
     /// Called when work behind the sessions has panicked: outcomes would not be told any more, so the process must end.
     pub on_panic: fn(&str),
     #[doc(hidden)]
@@ -69,6 +74,8 @@ pub struct Breaks {
     pub staged_reads: bool,
     /// Keep the results of a batch's other sets when one set moves the snapshot (rule 3).
     pub batch: bool,
+    /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13).
+    pub lock_order: bool,
 }
 
 impl Default for Config {
@@ -85,6 +92,8 @@ impl Default for Config {
             transaction_memory: 64 << 20,
             staged_batch: crate::protocol::STAGED_BATCH_BYTES_MAX,
             outcomes_in_flight: 256,
+            batch_sets_min: 4,
+            batch_timeout: Duration::from_millis(300),
             on_panic: |what| tracing::error!("{what}"),
             breaks: Breaks {
                 early_ack: breaks("rule.all_prepare"),

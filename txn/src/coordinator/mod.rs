@@ -19,6 +19,7 @@ mod cut;
 mod deadlocks;
 mod epochs;
 mod error;
+mod fan_out;
 mod ids;
 mod lane;
 mod link;
@@ -39,8 +40,8 @@ pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
 pub use ranges::{MergedRange, RangeMerge};
 pub use transaction::{
-    LockLimit, Locked, Locking, Omissions, Options, Page, PartialRead, ReadCounters, ScanProgram, ScanRange, SetReads,
-    SetResults, Transaction, View,
+    HELD_ROWS_MAX, IfHeld, LockLimit, Locked, LockedSets, Locking, Omissions, Options, Page, PartialRead, ReadCounters,
+    ScanProgram, ScanRange, SetReads, SetResults, Transaction, View,
 };
 
 use crate::clock::{Clock, Timestamp};

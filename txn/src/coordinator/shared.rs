@@ -178,27 +178,36 @@ impl Shared {
             _ => 0,
         };
         let limit = self.config.answer_timeout + Duration::from_millis(waits.into());
-        let request = Request {
-            sender: Sender::Gateway(GatewayStatus {
-                gateway: self.ids.gateway(),
-                finished_below: self.ids.watermark(),
-                oldest_snapshot: self.open.oldest(),
-            }),
-            clock,
-            // No earlier: all who share this message have joined it, and all reads that it validates were answered.
-            voucher: operation.asks_for_proof().then(|| self.sets.voucher(link.set)).flatten(),
-            operation,
-        };
+        let request = self.request(link, self.sender(), clock, operation);
         let answer = tokio::time::timeout(limit, self.sets.call(link.set, request)).await;
         link.down.store(matches!(answer, Ok(Err(CallError::Unavailable(_)))), Ordering::Relaxed);
         let response = answer.unwrap_or(Err(CallError::Lost(link.set)))?;
+        self.note_response(link, &response);
+        Ok(response)
+    }
+
+    pub(super) fn sender(&self) -> Sender {
+        Sender::Gateway(GatewayStatus {
+            gateway: self.ids.gateway(),
+            finished_below: self.ids.watermark(),
+            oldest_snapshot: self.open.oldest(),
+        })
+    }
+
+    /// Must be called just before the request is sent.
+    pub(super) fn request(&self, link: &SetLink, sender: Sender, clock: Timestamp, operation: Operation) -> Request {
+        // No earlier: all who share this message have joined it, and all reads that it validates were answered.
+        let voucher = operation.asks_for_proof().then(|| self.sets.voucher(link.set)).flatten();
+        Request { sender, clock, voucher, operation }
+    }
+
+    pub(super) fn note_response(&self, link: &SetLink, response: &Response) {
         self.clock.merge(response.clock);
         if let Some(term) = response.term {
             link.saw_term(term);
             link.suspect.store(false, Ordering::Release);
             link.answered.store(self.milliseconds(), Ordering::Relaxed);
         }
-        Ok(response)
     }
 
     /// An operation that may be repeated freely, repeated until it is answered or the set has been silent for
@@ -248,6 +257,21 @@ impl Shared {
             Reply::Snapshot { snapshot, index } => Ok(Given { snapshot, index }),
             other => Err(unexpected("Snapshot", &other)),
         }
+    }
+
+    /// [`Shared::snapshot`] for several sets in parallel, without a leadership check.
+    pub(crate) async fn snapshots(
+        &self,
+        links: Vec<&SetLink>,
+        at: Option<Timestamp>,
+        batches: bool,
+    ) -> Result<Vec<Given>, TxnError> {
+        let calls: Vec<_> = links.into_iter().map(|link| (link, Operation::Snapshot { at, proof: false })).collect();
+        let given = |reply| match reply {
+            Reply::Snapshot { snapshot, index } => Ok(Given { snapshot, index }),
+            other => Err(unexpected("Snapshot", &other)),
+        };
+        self.ask_all(None, &calls, batches).await?.into_iter().map(given).collect()
     }
 
     /// The term that a message which commits is to be addressed to.

@@ -14,6 +14,10 @@ pub(crate) const SPANS_MAX: usize = 16_384;
 const LOCKED_MAX: usize = 1 << 19;
 /// Each search is a message of its own; further ones are plain spans.
 const SEARCHES_MAX: usize = 16;
+/// See [`SpanSet::may_contain_any`].
+const SPANS_SEARCHED_MAX: usize = 256;
+/// See [`SpanSet::is_small`].
+const SPANS_SMALL: usize = 64;
 /// Bytes of their keys in a message, which has room for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
 
@@ -30,6 +34,20 @@ pub(crate) struct SpanSet {
 impl SpanSet {
     pub(crate) fn is_empty(&self) -> bool {
         self.spans.is_empty() && self.searches.is_empty()
+    }
+
+    /// False only if no span contains any of the keys. Many spans are not searched.
+    pub(crate) fn may_contain_any<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
+        keys.any(|key| {
+            self.spans.len() > SPANS_SEARCHED_MAX
+                || self.spans.iter().any(|span| span.contains(key))
+                || self.searches.iter().any(|search| search.start <= *key && *key < search.end)
+        })
+    }
+
+    /// Whether validating the set takes one small message and little work.
+    pub(crate) fn is_small(&self) -> bool {
+        self.spans.len() <= SPANS_SMALL && self.searches.is_empty()
     }
 
     pub(crate) fn point(&mut self, key: Bytes) {

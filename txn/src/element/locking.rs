@@ -30,6 +30,17 @@ impl ReplicaSet {
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
     }
 
+    /// See [`crate::protocol::Operation::UnlockKeys`]. A late copy may release a lock that was taken again. That is
+    /// like any lost lock: the commit validates the row.
+    pub(super) fn unlock_keys(&self, txn: TxnId, keys: &[Bytes]) -> Result<Reply, Failure> {
+        let mut state = self.leading_state()?;
+        // From the commit on, locks go with the outcome.
+        if !state.prepared.contains_key(&txn) && !leader(&mut state).flight_claims.claims(txn) {
+            leader(&mut state).locks.release_keys(self.now(), txn, keys);
+        }
+        Ok(Reply::Done)
+    }
+
     /// `gives_way`: with its first key the transaction becomes one that holds locks, and gives way to older ones. Such an asker needs an index that is settled.
     async fn lock_and_read(
         &self,

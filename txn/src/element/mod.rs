@@ -506,6 +506,7 @@ impl ReplicaSet {
             Operation::Silence { instance } => self.silence(instance).map(Reply::Silence),
             Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,
             Operation::Unlock { txn } => self.unlock(txn).await,
+            Operation::UnlockKeys { txn, keys } => self.unlock_keys(txn, &keys),
             Operation::Commit { term, txn, snapshot, reads, writes } => {
                 Box::pin(self.commit(commit::Part { term, txn, sent, snapshot, reads, writes, prepare: None })).await
             }

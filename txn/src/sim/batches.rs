@@ -1,15 +1,15 @@
-//! Clients that read several replica sets in one batch: keys, or overlapping ranges that are merged across all sets.
+//! Clients that read or lock in several replica sets in one batch: keys, or overlapping ranges that are merged across all sets.
 //!
 //! A key that a range covers without returning it counts as read and absent, so the history checks catch phantoms.
 
 use bytes::Bytes;
 
 use super::history::{Key, Value};
-use super::workload::place;
+use super::workload::{Session, place};
 use super::world::{World, writer_of};
 use crate::apply::next_key;
-use crate::coordinator::{RangeMerge, SetReads, Transaction, TxnError, View};
-use crate::protocol::SetId;
+use crate::coordinator::{IfHeld, RangeMerge, SetReads, Transaction, TxnError, View};
+use crate::protocol::{LockMode, SetId};
 
 /// Reads a random batch and returns everything that it has seen.
 pub(super) async fn read(
@@ -18,6 +18,27 @@ pub(super) async fn read(
     view: Option<&mut View>,
 ) -> Result<Vec<(Key, Value)>, TxnError> {
     if world.rng.chance(50) { read_keys(world, txn, view).await } else { read_ranges(world, txn, view).await }
+}
+
+/// Locks some keys, which the transaction may hold already, and returns those that are now locked exclusively.
+pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
+    let world = std::sync::Arc::clone(&session.world);
+    let (rng, mut keys) = (&world.rng, world.keys());
+    // System keys are locked one set after the other.
+    if rng.chance(80) {
+        keys.retain(|key| !crate::protocol::is_system_key(&place(*key).1));
+    }
+    let mut keys = rng.sample(&keys, rng.within(1, keys.len().min(3)));
+    keys.sort_unstable();
+    let of_set = |keys: &[Key]| (place(keys[0]).0, keys.iter().map(|key| place(*key).1).collect());
+    let batch: Vec<_> = keys.chunk_by(|a, b| place(*a).0 == place(*b).0).map(of_set).collect();
+    let mode = if rng.chance(80) { LockMode::Exclusive } else { LockMode::Unlocked };
+    let if_held = if rng.chance(80) { IfHeld::Wait } else { IfHeld::Abort };
+    let values = session.txn.lock_sets(&batch, mode, if_held).await?.values;
+    for (key, value) in keys.iter().zip(values.into_iter().flatten()) {
+        session.saw(*key, writer_of(value.as_ref()));
+    }
+    Ok(if mode == LockMode::Exclusive { keys } else { Vec::new() })
 }
 
 fn shuffled_sets(world: &World) -> Vec<SetId> {

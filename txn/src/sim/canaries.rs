@@ -69,6 +69,7 @@ fn canaries() -> Vec<Canary> {
         canary("22: a view is one moment", 1, &[Levels, Slow], coordinator(|b| b.view = true)),
         canary("22: a newer row is not changed", 1, &[Levels], coordinator(|b| b.newer = true)),
         canary("22: what is locked is validated", 1, &[Levels, Deposed], coordinator(|b| b.locked = true)),
+        canary("22: also locks of a batch", 1, &[Levels, Batches, Deposed], coordinator(|b| b.locked = true)),
         canary("22: also before the snapshot moves", 1, &[Levels, Deposed], coordinator(|b| b.raise = true)),
         canary(
             "24: what is committed is installed before it is written over",

@@ -75,6 +75,13 @@ async fn read_committed(session: &mut Session) -> Result<(), TxnError> {
                 session.txn.catch_up(place(key).0).await?;
                 session.read(key).await?;
             }
+            5..=7 if world.has(Feature::Batches) => {
+                for key in batches::lock(session).await? {
+                    if rng.chance(60) {
+                        session.write(key, false).await?;
+                    }
+                }
+            }
             _ => drop(change(session, key, None).await?),
         }
         tokio::time::sleep(rng.ms(0, 20)).await;

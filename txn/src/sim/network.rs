@@ -222,6 +222,7 @@ fn may_come_twice(operation: &Operation) -> bool {
             | Operation::Lock { .. }
             | Operation::LockRows(_)
             | Operation::Unlock { .. }
+            | Operation::UnlockKeys { .. }
     )
 }
 
@@ -264,6 +265,16 @@ impl Sets for Port {
         let set = self.network.set(id)?;
         let now = set.voucher(self.local_seat? % set.replicas());
         self.early_vouchers.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
+    }
+
+    fn leader_instance(&self, _: SetId) -> Option<u32> {
+        Some(1)
+    }
+
+    /// Each request has its own fate, which includes more cases than a real batch has.
+    async fn call_batch(&self, _: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
+        let calls = requests.into_iter().map(|(set, request)| self.call(set, request));
+        futures::future::join_all(calls).await.into_iter().map(Result::ok).collect()
     }
 
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {

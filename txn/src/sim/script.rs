@@ -6,6 +6,7 @@
 //!     T: begin [gateway=2] [locks|queues]  T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
 //!     T: put KEY=VALUE…                 T: insert KEY=VALUE T: delete KEY…
 //!     T: ranges PREFIX… [reverse] [rows=N]   one multi-range scan; `all` is all keys of A and B
+//!     T: lock-sets KEY… [abort]         one call for all sets; `abort` instead of waiting
 //!     T: counters                       its reads since the last such command
 //!     T: savepoint N                    T: release N        T: back N           to savepoint N
 //!     T: view-then-lock KEY KEY         as REPEATABLE READ does without a cut, a second apart
@@ -57,7 +58,7 @@ use crate::coordinator::{Config, Coordinator, Options, Transaction};
 use crate::element;
 use crate::protocol::{GatewayId, Outcome, SetId, TxnId, TxnStatus};
 
-const REPLICAS: usize = 3;
+pub(super) const REPLICAS: usize = 3;
 
 type Running = JoinHandle<Done>;
 
@@ -194,6 +195,7 @@ impl Script {
             let options = Options {
                 shared_locks: manner == Some("locks"),
                 queues: manner == Some("queues"),
+                batches: manner == Some("queues"),
                 ..Options::default()
             };
             let _guard = self.runtime.enter();
@@ -398,7 +400,7 @@ impl Runner for Script {
 }
 
 /// Commits what comes, and lets followers follow, every millisecond.
-async fn drive(set: Arc<SimSet>, going: Arc<AtomicBool>) {
+pub(super) async fn drive(set: Arc<SimSet>, going: Arc<AtomicBool>) {
     loop {
         tokio::time::sleep(Duration::from_millis(1)).await;
         if going.load(Ordering::Relaxed) {
@@ -467,6 +469,7 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("rule11_two_duplicates", coordinator(|b| b.validation = true)),
         ("rule12_garbage", element(|b| b.garbage = true)),
         ("rule13_waiting", element(|b| b.wait_intents = true)),
+        ("rule13_lock_order", coordinator(|b| b.lock_order = true)),
         ("rule17_cut", element(|b| b.freeze = true)),
         ("rule17_cut", coordinator(|b| b.cut = true)),
         ("rule17_in_flight", element(|b| b.drain = true)),

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use goldenscript::Command;
 
 use crate::clock::Timestamp;
-use crate::coordinator::{Locked, Locking, RangeMerge, ScanRange, Transaction, TxnError};
-use crate::protocol::SetId;
+use crate::coordinator::{IfHeld, Locked, Locking, RangeMerge, ScanRange, Transaction, TxnError};
+use crate::protocol::{LockMode, SetId};
 
 /// What comes of a step. Without the transaction: it has ended.
 pub(super) struct Done {
@@ -21,6 +21,7 @@ pub(super) struct Done {
 pub(super) enum Step {
     Get(Vec<String>),
     Lock(Vec<String>),
+    LockSets { keys: Vec<String>, if_held: IfHeld },
     ViewThenLock([String; 2]),
     Scan { set: SetId, reverse: bool, rows: u32 },
     Ranges { ranges: Vec<String>, reverse: bool, rows: u32 },
@@ -42,6 +43,10 @@ impl Step {
         Ok(match command.name.as_str() {
             "get" => Step::Get(words),
             "lock" => Step::Lock(words),
+            "lock-sets" => Step::LockSets {
+                if_held: if words.contains(&"abort".to_owned()) { IfHeld::Abort } else { IfHeld::Wait },
+                keys: words.into_iter().filter(|word| word != "abort").collect(),
+            },
             "view-then-lock" => Step::ViewThenLock(words.try_into().map_err(|_| "which two keys?")?),
             "scan" => Step::Scan {
                 set: number_of(words.first().ok_or("which set?")?)?,
@@ -102,6 +107,12 @@ impl Step {
                     let value = txn.lock_get(set_of(&key), &[Bytes::from(key.clone())]).await?;
                     text.push(row(&key, value[0].as_ref()));
                 }
+            }
+            Step::LockSets { keys, if_held } => {
+                let of_set = |keys: &[String]| (set_of(&keys[0]), keys.iter().cloned().map(Bytes::from).collect());
+                let batch: Vec<_> = keys.chunk_by(|a, b| set_of(a) == set_of(b)).map(of_set).collect();
+                let values = txn.lock_sets(&batch, LockMode::Exclusive, if_held).await?.values;
+                text.extend(keys.iter().zip(values.iter().flatten()).map(|(key, value)| row(key, value.as_ref())));
             }
             Step::ViewThenLock([seen, locked]) => {
                 let mut view = txn.view();

@@ -145,6 +145,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
             0 | 1 => session.scan(key).await,
             6..=8 if searches => session.scan(key).await,
             _ if cut => session.read(key).await,
+            2..=4 if locks && queues && world.has(Feature::Batches) => batches::lock(&mut session).await.map(drop),
             2..=5 if locks && !read_only => session.lock(key).await,
             2 if locks => session.lock(key).await,
             _ => session.read(key).await,
@@ -170,7 +171,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
 
 impl Session {
     pub(super) fn begin(world: &Arc<World>, gateway: usize, options: Options) -> Session {
-        let txn = world.coordinator_of(gateway).begin(options);
+        let txn = world.coordinator_of(gateway).begin(Options { batches: world.has(Feature::Batches), ..options });
         let mut history = world.history.lock();
         let number = history.len() as u32 + 1;
         history.push(begun(number, world.event()));

@@ -65,7 +65,7 @@ pub(crate) enum Feature {
     Searches,
     /// Transactions begin at their gateway's own replica, by a lease or without.
     Local,
-    /// Keys and ranges of several sets are read in one batch.
+    /// Keys and ranges of several sets are read or locked in one batch.
     Batches,
 }
 
@@ -347,6 +347,7 @@ impl World {
             freeze_patience: Duration::from_millis(*self.rng.pick(&[10, 100, 2000])),
             replica_set_timeout: Duration::from_millis(*self.rng.pick(&[300, 5000])),
             answer_timeout: Duration::from_millis(*self.rng.pick(&[300, 3000])),
+            batch_sets_min: 2,
             breaks: self.broken.coordinator.clone(),
             ..coordinator::Config::default()
         };

@@ -43,6 +43,15 @@ impl Transaction {
         Fetch { reader: self, part, patience, state }
     }
 
+    /// Whether a fetch would begin by asking the leader for the index that covers the snapshot, unless it is a writer's.
+    pub(super) fn lacks_index(&self, at: usize, reads: &[ReadOp]) -> bool {
+        let part = &self.parts[at];
+        part.index.is_none()
+            && self.snapshot.is_some()
+            && !(self.past || self.cut.is_some() || part.has_staged(reads))
+            && self.shared.sets.local(part.link.set).is_some()
+    }
+
     pub(super) fn finish_fetch(&mut self, at: usize, state: FetchState) {
         if let (None, Some(snapshot)) = (self.snapshot, state.snapshot) {
             self.origin = Some(self.parts[at].link.set);
@@ -54,6 +63,14 @@ impl Transaction {
 }
 
 impl Fetch<'_> {
+    /// Takes an index that was obtained for the snapshot without a leadership check, in one round trip.
+    pub(super) fn with_index(self, index: Option<LogIndex>) -> Self {
+        if index.is_some() {
+            (self.state.index, self.state.unproven, self.state.requests) = (index, true, 1);
+        }
+        self
+    }
+
     /// Answers the first of the reads, or all of them.
     pub(super) async fn read(mut self, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
         let (reader, set) = (self.reader, self.part.link.set);

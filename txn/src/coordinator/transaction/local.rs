@@ -3,9 +3,15 @@
 //! That is a safe time, since timestamps rise along the log. Whether it is the newest only a lease can tell; without one, what is read is unproven like
 //! what a deposed leader has given, and the end of the transaction validates it.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::join;
+
 use super::Transaction;
+use super::read::SetRequest;
+use super::validate::Validation;
+use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::protocol::SetId;
 
@@ -43,22 +49,47 @@ impl Transaction {
         true
     }
 
-    /// Such a snapshot is as old as its set's last entry. Other sets may have changed much since, so it moves up before they are read.
-    pub(super) async fn leave_local_snapshot(&mut self) -> Result<(), TxnError> {
-        self.raise(self.above(self.shared.clock.now())).await
+    /// Reads other sets than the one that gave a local snapshot. Such a snapshot is as old as its set's last entry, so it
+    /// moves up. The earlier reads are validated in the same round trip, and the new ones count only if that succeeds.
+    pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
+        let to = self.above(self.shared.clock.now());
+        let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].spans.is_empty());
+        let only = read.next().filter(|at| read.next().is_none() && self.parts[*at].spans.is_small());
+        let Some(at) = only.filter(|_| self.staging.is_none() && !self.shared.config.breaks.raise) else {
+            self.raise(to).await?;
+            return self.read_at_snapshot(requests).await;
+        };
+        let (from, shared) = (self.moved_from(to)?, Arc::clone(&self.shared));
+        let (link, spans) = (Arc::clone(&self.parts[at].link), self.parts[at].spans.plain());
+        let validation = Validation { shared: &shared, txn: self.txn(), snapshot: from, raise_to: Some(to) };
+        // If the caller stops waiting, the move is never validated.
+        let was_doomed = std::mem::replace(&mut self.doomed, true);
+        self.move_unvalidated(to);
+        let (index, read) = join(validation.of_spans(&link, &spans), self.read_at_snapshot(requests)).await;
+        let index = index.inspect_err(|_| self.move_unvalidated(from))?;
+        self.doomed = was_doomed;
+        if self.snapshot == Some(to) {
+            self.parts[at].index = self.parts[at].index.or(index);
+        }
+        read
+    }
+
+    fn move_unvalidated(&mut self, to: Timestamp) {
+        self.parts.iter_mut().for_each(|part| part.index = None);
+        self.set_snapshot(to);
+        (self.unproven, self.validated) = (true, false);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::AtomicBool;
     use std::time::Duration;
 
     use async_trait::async_trait;
 
     use super::*;
-    use crate::clock::{Clock, SystemTimeSource, Timestamp};
+    use crate::clock::{Clock, SystemTimeSource};
     use crate::coordinator::{Config, Coordinator, Options};
     use crate::protocol::{GatewayId, LogIndex, ReadAnswer, ReadOp, Request, Response};
     use crate::traits::{CallError, LocalReads, Sets};

@@ -45,6 +45,45 @@ pub enum Locked {
     Skipped,
 }
 
+impl Locked {
+    /// The value, for a caller that has not asked to skip keys.
+    pub(super) fn into_value(self) -> Result<Option<Bytes>, TxnError> {
+        match self {
+            Locked::Value(value) => Ok(value),
+            Locked::Skipped => Err(TxnError::Fatal("a key was passed over unasked".into())),
+        }
+    }
+}
+
+/// A leader's response to a request for locks.
+pub(super) struct LockResponse {
+    /// A safe snapshot, at which the rows are current.
+    pub(super) snapshot: Timestamp,
+    index: LogIndex,
+    /// See [`Part::system_index`](super::Part::system_index).
+    system_index: Option<LogIndex>,
+    /// The rows of the first keys; `None` for a key that was skipped.
+    pub(super) rows: Vec<Option<LockedRow>>,
+}
+
+impl LockResponse {
+    pub(super) fn of(reply: Reply, keys: usize) -> Result<LockResponse, TxnError> {
+        let fits = |rows: usize| (1..=keys).contains(&rows);
+        match reply {
+            Reply::LockedRows { snapshot, index, rows, system_index } if fits(rows.len()) => {
+                Ok(LockResponse { snapshot, index, system_index: Some(system_index), rows })
+            }
+            Reply::Locked { snapshot, index, rows } if fits(rows.len()) => {
+                let rows = rows.into_iter().map(|row| {
+                    Some(LockedRow { value: row.value, changed: row.changed, committed: row.changed, by: None })
+                });
+                Ok(LockResponse { snapshot, index, system_index: None, rows: rows.collect() })
+            }
+            other => Err(unexpected("Locked", &other)),
+        }
+    }
+}
+
 /// How long a lock is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockLimit {
@@ -65,11 +104,7 @@ impl Transaction {
     /// Locks keys of one set at its leader and reads their newest values, own writes included; one answer a key. The snapshot
     /// moves up to them if everything read so far is unchanged.
     pub async fn lock_get(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        let value = |locked| match locked {
-            Locked::Value(value) => Ok(value),
-            Locked::Skipped => Err(TxnError::Fatal("a key was passed over unasked".into())),
-        };
-        self.lock(set, keys, Locking::default()).await?.into_iter().map(value).collect()
+        self.lock(set, keys, Locking::default()).await?.into_iter().map(Locked::into_value).collect()
     }
 
     /// [`Transaction::lock_get`] in any way.
@@ -100,7 +135,23 @@ impl Transaction {
         if self.staging.is_some() && self.parts[at].staged > 0 {
             Box::pin(self.await_staging()).await?;
         }
-        let (safe, index, mut rows) = self.ask_for_keys(at, keys, how).await?;
+        let response = self.ask_for_keys(at, keys, how).await?;
+        self.record_locked(at, keys, how, response, values).await
+    }
+
+    /// Moves the snapshot up to the rows of a response, adds their keys to the read set, and appends their values.
+    pub(super) async fn record_locked(
+        &mut self,
+        at: usize,
+        keys: &[Bytes],
+        how: Locking<'_>,
+        LockResponse { snapshot: safe, index, system_index, mut rows }: LockResponse,
+        values: &mut Vec<Locked>,
+    ) -> Result<(), TxnError> {
+        let set = self.parts[at].link.set;
+        if let Some(system_index) = system_index {
+            self.parts[at].system_index = Some((safe, system_index));
+        }
         self.validated = false;
         self.unproven = true;
         let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
@@ -142,18 +193,20 @@ impl Transaction {
             if !self.shared.config.breaks.locked {
                 part.spans.locked(key.clone());
             }
+            if how.mode == LockMode::Exclusive {
+                part.remember_locked(key, row.value.as_ref());
+            }
             values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
         }
         Ok(())
     }
 
-    /// A safe snapshot, its index, and the rows of the first keys.
     async fn ask_for_keys(
         &mut self,
         at: usize,
         keys: &[Bytes],
         Locking { mode, skip, seen_in }: Locking<'_>,
-    ) -> Result<(Timestamp, LogIndex, Vec<Option<LockedRow>>), TxnError> {
+    ) -> Result<LockResponse, TxnError> {
         let (queues, snapshot) = (self.options.queues, self.snapshot);
         if !queues && (mode != LockMode::Exclusive || skip || seen_in.is_some()) {
             return Err(TxnError::Fatal("a transaction that does not queue locks in one way only".into()));
@@ -164,20 +217,7 @@ impl Transaction {
             }
             false => Operation::Lock { patience, keys: keys.to_vec() },
         };
-        let fits = |rows: usize| (1..=keys.len()).contains(&rows);
-        match self.wait_for_lock(at, request).await? {
-            Reply::LockedRows { snapshot, index, rows, system_index } if fits(rows.len()) => {
-                self.parts[at].system_index = Some((snapshot, system_index));
-                Ok((snapshot, index, rows))
-            }
-            Reply::Locked { snapshot, index, rows } if fits(rows.len()) => {
-                let rows = rows.into_iter().map(|row| {
-                    Some(LockedRow { value: row.value, changed: row.changed, committed: row.changed, by: None })
-                });
-                Ok((snapshot, index, rows.collect()))
-            }
-            other => Err(unexpected("Locked", &other)),
-        }
+        LockResponse::of(self.wait_for_lock(at, request).await?, keys.len())
     }
 
     /// Locks all keys of `[start, end)` against writers, and moves the snapshot up to now.

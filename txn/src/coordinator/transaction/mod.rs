@@ -10,6 +10,7 @@ mod commit;
 mod fetch;
 mod local;
 mod lock;
+mod lock_sets;
 mod marks;
 mod omission;
 mod read;
@@ -27,6 +28,7 @@ use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
 pub use lock::{LockLimit, Locked, Locking};
+pub use lock_sets::{HELD_ROWS_MAX, IfHeld, LockedSets};
 pub use omission::{Omissions, PartialRead};
 pub use read::{Page, ScanProgram, ScanRange};
 pub use view::View;
@@ -51,6 +53,8 @@ pub struct Options {
     pub shared_locks: bool,
     /// Wait for locks whatever the holder's age, and look for deadlocks meanwhile. Needs feature level 2, as does any but the default [`Locking`].
     pub queues: bool,
+    /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
+    pub batches: bool,
     /// Where the transaction says its id as soon as it has one, for those who watch it.
     pub id: Option<Arc<AtomicU64>>,
 }
@@ -124,6 +128,7 @@ struct Part {
     system_index: Option<(Timestamp, LogIndex)>,
     /// It holds locks or staged writes there, or may.
     hold: Option<Hold>,
+    held: lock_sets::HeldRows,
     /// Batches staged.
     staged: u32,
     /// Lowest and highest key staged.
@@ -189,6 +194,11 @@ impl Transaction {
         self.parts.iter().any(Part::writes_something)
     }
 
+    /// Whether it has read or written in more than one set, so that its commit would be a two-phase commit.
+    pub fn involves_several_sets(&self) -> bool {
+        self.parts.iter().filter(|part| part.involved()).nth(1).is_some()
+    }
+
     /// The timestamp of the cut that it has taken.
     pub(super) fn cut_at(&self) -> Option<Timestamp> {
         self.cut.as_ref().map(|cut| cut.snapshot)
@@ -251,6 +261,7 @@ impl Transaction {
             index: None,
             system_index: None,
             hold: None,
+            held: lock_sets::HeldRows::default(),
             staged: 0,
             staged_keys: None,
             was_read: false,

@@ -6,14 +6,13 @@
 //! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 
 use super::fetch::FetchState;
 use super::{Part, SetReads, Transaction, View};
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::coordinator::lane::Want;
-use crate::protocol::{Patience, ReadAnswer, ReadOp, ReadResult, SetId, is_system_key};
+use crate::protocol::{LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, SetId, is_system_key};
 
 /// How often one read moves the snapshot past uncertain versions before it gives up (40001).
 const MOVES_MAX: usize = 100;
@@ -84,12 +83,19 @@ impl<'a> SetRequest<'a> {
         self.results.len() < self.required
     }
 
-    async fn attempt(&mut self, reader: &Transaction, patience: Patience) -> Result<(), TxnError> {
+    /// `index` covers the snapshot, if it was asked for together with those of other sets.
+    async fn attempt(
+        &mut self,
+        reader: &Transaction,
+        patience: Patience,
+        index: Option<LogIndex>,
+    ) -> Result<(), TxnError> {
         // Only a reader that holds locks is told the key of an intent that it has waited for in vain.
         let patience =
             self.intent_wait_ms.map_or(patience, |limit_ms| Patience { holds_locks: true, limit_ms, ..patience });
         let left = &self.reads[self.results.len()..];
-        match reader.start_fetch(self.at, patience, self.state.get_or_insert_default()).read(left).await? {
+        let fetch = reader.start_fetch(self.at, patience, self.state.get_or_insert_default()).with_index(index);
+        match fetch.read(left).await? {
             ReadAnswer::Rows(rows) if !(1..=left.len()).contains(&rows.len()) => {
                 return Err(TxnError::Fatal(format!("{} reads were answered by {} results", left.len(), rows.len())));
             }
@@ -244,8 +250,12 @@ impl Transaction {
             Box::pin(self.lock_requests(requests)).await?;
         }
         if self.is_local && requests.iter().any(|request| self.origin != Some(self.parts[request.at].link.set)) {
-            Box::pin(self.leave_local_snapshot()).await?;
+            return Box::pin(self.read_beyond_local_snapshot(requests)).await;
         }
+        self.read_at_snapshot(requests).await
+    }
+
+    pub(super) async fn read_at_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         if let [first, _, ..] = requests
             && self.snapshot.is_none()
         {
@@ -296,13 +306,9 @@ impl Transaction {
     async fn attempt_all(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let patience = self.patience(self.shared.config.lock_timeout);
         let attempt = if let [request] = requests {
-            request.attempt(self, patience).await
+            request.attempt(self, patience, None).await
         } else {
-            let (reader, mut attempts) = (&*self, Vec::with_capacity(requests.len()));
-            for request in requests.iter_mut().filter(|request| request.is_open()) {
-                attempts.push(request.attempt(reader, patience));
-            }
-            Box::pin(try_join_all(attempts)).await.map(drop)
+            Box::pin(self.attempt_in_parallel(requests, patience)).await
         };
         let mut longest = 0;
         for request in requests {
@@ -314,6 +320,34 @@ impl Transaction {
         }
         self.round_trips += longest;
         attempt
+    }
+
+    /// If many sets must name an index before their local elements can be read, each instance is asked once for all.
+    async fn attempt_in_parallel(&self, requests: &mut [SetRequest<'_>], patience: Patience) -> Result<(), TxnError> {
+        let sets_min = self.shared.config.batch_sets_min;
+        let batches = self.options.batches && requests.len() >= sets_min && !self.writing();
+        let (mut batched, mut others) = (Vec::new(), Vec::new());
+        for request in requests.iter_mut().filter(|request| request.is_open()) {
+            let is_batched = batches && self.lacks_index(request.at, request.reads);
+            if is_batched { batched.push(request) } else { others.push(request) }
+        }
+        if batched.len() < sets_min {
+            others.append(&mut batched);
+        }
+        let links = batched.iter().map(|request| &*self.parts[request.at].link).collect();
+        let after_batch = async {
+            let mut attempts = Vec::with_capacity(batched.len());
+            let indexes = self.shared.snapshots(links, self.snapshot, true).await?;
+            for (request, given) in batched.into_iter().zip(indexes) {
+                attempts.push(request.attempt(self, patience, Some(given.index)));
+            }
+            try_join_all(attempts).await
+        };
+        let mut attempts = Vec::with_capacity(others.len());
+        for request in others {
+            attempts.push(request.attempt(self, patience, None));
+        }
+        try_join(after_batch, try_join_all(attempts)).await.map(drop)
     }
 
     /// A snapshot stays below what is in flight where it comes from, and so perhaps below what another set has committed since. Validation would
@@ -353,8 +387,8 @@ impl Transaction {
     pub async fn catch_up_with(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
         let parts: Vec<usize> = sets.iter().map(|set| self.part(*set)).collect();
         self.unproven |= !sets.is_empty();
-        let ask = |at: &usize| self.shared.snapshot(&self.parts[*at].link, Want { at: None, proof: false });
-        let given = try_join_all(parts.iter().map(ask)).await?;
+        let links = parts.iter().map(|at| &*self.parts[*at].link).collect();
+        let given = self.shared.snapshots(links, None, self.options.batches).await?;
         let Some((at, now)) = parts.into_iter().zip(given).max_by_key(|(_, now)| now.snapshot) else { return Ok(()) };
         self.round_trips += 1;
         match self.snapshot {

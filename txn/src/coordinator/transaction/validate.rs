@@ -64,11 +64,32 @@ impl Validation<'_> {
         }
     }
 
-    async fn of_part(self, part: &mut Part, patience: Patience) -> Result<Vec<Met>, TxnError> {
+    fn spans_of(self, part: &mut Part) -> Vec<Span> {
         let mut spans = part.spans.plain();
         if self.raise_to.is_none() {
             spans.extend(part.staged_reads.plain());
         }
+        spans
+    }
+
+    /// Validates parts that have few spans and no searches, with one message per instance.
+    async fn of_small_parts(self, mut parts: Vec<&mut Part>) -> Result<(), TxnError> {
+        let Validation { shared, txn, snapshot, raise_to } = self;
+        let spans: Vec<Vec<Span>> = parts.iter_mut().map(|part| self.spans_of(part)).collect();
+        let validate = |spans| Operation::Validate { txn, snapshot, spans, raise_to, proof: raise_to.is_none() };
+        let calls: Vec<_> = parts.iter().zip(spans).map(|(part, spans)| (&*part.link, validate(spans))).collect();
+        let replies = shared.ask_all(txn, &calls, true).await?;
+        for (part, reply) in parts.into_iter().zip(replies) {
+            let Reply::Valid { index } = reply else { return Err(unexpected("Valid", &reply)) };
+            if raise_to.is_some() {
+                part.index = Some(index).filter(|index| *index != UNSETTLED);
+            }
+        }
+        Ok(())
+    }
+
+    async fn of_part(self, part: &mut Part, patience: Patience) -> Result<Vec<Met>, TxnError> {
+        let spans = self.spans_of(part);
         let searches = part.spans.searches().iter().map(|search| self.of_search(&part.link, search, patience));
         let (index, searches) = try_join(self.of_spans(&part.link, &spans), try_join_all(searches)).await?;
         // Other answers name what is applied, while entries below the snapshot may be in flight (rule 5).
@@ -129,7 +150,16 @@ impl Transaction {
         self.round_trips += u64::from(self.parts.iter().any(|part| !part.spans.is_empty()));
         let patience = self.patience(self.shared.config.lock_timeout);
         let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, raise_to };
-        let met = try_join_all(self.parts.iter_mut().map(|part| validation.of_part(part, patience))).await?;
+        let batches = self.options.batches && self.parts.len() >= self.shared.config.batch_sets_min;
+        let (mut small, mut others) = (Vec::new(), Vec::new());
+        for part in &mut self.parts {
+            if batches && !part.spans.is_empty() && part.spans.is_small() && part.staged == 0 {
+                small.push(part);
+            } else {
+                others.push(validation.of_part(part, patience));
+            }
+        }
+        let ((), met) = try_join(validation.of_small_parts(small), try_join_all(others)).await?;
         let any = |test: fn(&Met) -> bool| met.iter().flatten().any(test);
         Ok(Met { changes: any(|met| met.changes), much: any(|met| met.much) })
     }

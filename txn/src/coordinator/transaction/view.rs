@@ -67,7 +67,7 @@ impl View {
 impl Transaction {
     /// A new view. Costs nothing until it is read.
     pub fn view(&mut self) -> View {
-        let options = Options { age_of: Some(self.age()), ..Options::default() };
+        let options = Options { age_of: Some(self.age()), batches: self.options.batches, ..Options::default() };
         View(Box::new(Transaction::new(self.shared.clone(), options)))
     }
 

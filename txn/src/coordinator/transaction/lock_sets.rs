@@ -1,0 +1,202 @@
+//! Locks keys of several replica sets in one round trip, and remembers locked rows so that a second lock needs none.
+//!
+//! A transaction waits for locks only in the caller's order, and while it waits it holds no lock of this call that
+//! comes later in that order. The parallel round therefore takes only free keys. After a miss, the locks from that set
+//! on are released again and then awaited in order.
+//!
+//! A remembered row is in the read set, so it is validated whenever the snapshot moves, and at the commit.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+
+use super::lock::LockResponse;
+use super::{LockLimit, Locked, Locking, Part, Transaction};
+use crate::coordinator::error::{RetryCause, TxnError};
+use crate::protocol::{LockMode, LockRequest, Operation, Patience, SetId, Term, is_system_key};
+
+/// The number of locked rows that a transaction remembers in each set.
+pub const HELD_ROWS_MAX: usize = 64;
+/// Longer rows are not remembered.
+const HELD_VALUE_BYTES_MAX: usize = 4096;
+
+/// The values of the keys of one set; `None` for a key without a row.
+type Values = Vec<Option<Bytes>>;
+
+/// The action when another transaction holds one of the keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfHeld {
+    /// Wait for it.
+    Wait,
+    /// End this transaction with [`RetryCause::Lock`]. Such a call cannot cause a deadlock, in any order of locks.
+    Abort,
+}
+
+/// The result of [`Transaction::lock_sets`].
+#[derive(Debug)]
+pub struct LockedSets {
+    /// The newest values for each set of the batch, own writes included.
+    pub values: Vec<Values>,
+    /// The last set that was asked. `None` if all keys were locked already.
+    pub asked: Option<SetId>,
+}
+
+/// The stored values of the keys that a transaction has most recently locked exclusively in one set.
+#[derive(Default)]
+pub(super) struct HeldRows {
+    /// The locks are lost in any later term.
+    term: Option<Term>,
+    rows: Vec<(Bytes, Option<Bytes>)>,
+}
+
+impl Part {
+    /// The callers of system keys lock them again to find out whether they still hold them.
+    pub(super) fn remember_locked(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        if is_system_key(key) || value.is_some_and(|value| value.len() > HELD_VALUE_BYTES_MAX) {
+            return;
+        }
+        if self.held.term != self.link.term() || self.held.rows.len() == HELD_ROWS_MAX {
+            self.held.term = self.link.term();
+            self.held.rows.clear();
+        }
+        self.held.rows.push((key.clone(), value.cloned()));
+    }
+
+    /// The stored value of a key that is known to be locked. A staged write would hide it, and drops the lock.
+    fn held_value(&self, key: &Bytes) -> Option<&Option<Bytes>> {
+        let is_current = self.staged == 0 && self.held.term == self.link.term();
+        self.held.rows.iter().rfind(|(held, _)| held == key).filter(|_| is_current).map(|(_, value)| value)
+    }
+
+    /// Whether each key is known to be locked, or known not to be. Every locked key is in the read set.
+    fn knows_locks_on(&self, keys: &[Bytes]) -> bool {
+        self.hold.is_none() || !self.spans.may_contain_any(keys.iter().filter(|key| self.held_value(key).is_none()))
+    }
+}
+
+impl Transaction {
+    /// Locks keys and reads their newest values, like [`Transaction::lock`] for each entry of the batch. Waits
+    /// happen in the order of the entries, so all callers must use the same order. No key may be in two entries.
+    pub async fn lock_sets(
+        &mut self,
+        batch: &[(SetId, Vec<Bytes>)],
+        mode: LockMode,
+        if_held: IfHeld,
+    ) -> Result<LockedSets, TxnError> {
+        self.writable()?;
+        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys)).collect();
+        let open: Vec<usize> = (0..batch.len()).filter(|at| values[*at].len() < batch[*at].1.len()).collect();
+        let is_parallel = match if_held {
+            IfHeld::Abort => !open.is_empty(),
+            IfHeld::Wait => open.len() > 1 && self.may_lock_in_parallel(batch, mode),
+        };
+        if is_parallel {
+            Box::pin(self.lock_free_keys(batch, &open, mode, if_held, &mut values)).await?;
+        }
+        for ((set, keys), values) in batch.iter().zip(&mut values) {
+            if values.len() < keys.len() {
+                let locked = self.lock(*set, &keys[values.len()..], Locking { mode, ..Locking::default() }).await?;
+                values.extend(locked.into_iter().map(Locked::into_value).collect::<Result<Values, _>>()?);
+            }
+        }
+        Ok(LockedSets { values, asked: open.last().map(|at| batch[*at].0) })
+    }
+
+    /// The values of the keys if all of them are known to be locked, and otherwise none.
+    fn read_held(&mut self, set: SetId, keys: &[Bytes]) -> Values {
+        let at = self.part(set);
+        let part = &mut self.parts[at];
+        let value = |key| part.held_value(key).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
+        let Some(values) = keys.iter().map(value).collect::<Option<Values>>() else { return Vec::new() };
+        if !values.is_empty() {
+            part.was_read = true;
+            self.validated = false;
+            self.rows_read += values.iter().flatten().count() as u64;
+        }
+        values
+    }
+
+    fn may_lock_in_parallel(&self, batch: &[(SetId, Vec<Bytes>)], mode: LockMode) -> bool {
+        let can_release = |(set, keys): &(SetId, Vec<Bytes>)| {
+            !keys.iter().any(|key| is_system_key(key))
+                && self.parts.iter().find(|part| part.link.set == *set).is_none_or(|part| part.knows_locks_on(keys))
+        };
+        let is_possible = match mode {
+            LockMode::Unlocked => true,
+            LockMode::Exclusive => self.options.batches && batch.iter().all(can_release),
+            LockMode::Shared => false,
+        };
+        // The parallel round would not heed a short limit.
+        is_possible
+            && self.options.queues
+            && !matches!(self.lock_limit, LockLimit::Given(_))
+            && self.parts.iter().all(|part| part.staged == 0)
+    }
+
+    /// Asks the sets at the `open` positions in parallel, and fills in the values of those whose locks it keeps.
+    async fn lock_free_keys(
+        &mut self,
+        batch: &[(SetId, Vec<Bytes>)],
+        open: &[usize],
+        mode: LockMode,
+        if_held: IfHeld,
+        values: &mut [Values],
+    ) -> Result<(), TxnError> {
+        self.await_staging().await?;
+        let (txn, skip) = (self.id(), mode != LockMode::Unlocked);
+        // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
+        let patience = Patience { holds_locks: true, ..self.patience(self.shared.config.lock_timeout) };
+        let (mut parts, mut new_keys) = (Vec::with_capacity(open.len()), Vec::with_capacity(open.len()));
+        for (set, keys) in open.iter().map(|position| &batch[*position]) {
+            let at = self.part(*set);
+            self.hold(at);
+            parts.push(at);
+            new_keys.push(Vec::from_iter(keys.iter().filter(|key| self.parts[at].held_value(key).is_none()).cloned()));
+        }
+        self.round_trips += 1;
+        let this = &*self;
+        let requests = open.iter().zip(&parts).map(|(position, at)| async move {
+            let keys = &batch[*position].1;
+            let request = LockRequest { patience, keys: keys.clone(), mode, skip, at: this.snapshot };
+            match this.shared.ask(&this.parts[*at].link, Some(txn), Operation::LockRows(Box::new(request))).await {
+                Err(TxnError::Retry { cause: RetryCause::Lock, .. }) => Ok(None),
+                reply => LockResponse::of(reply?, keys.len()).map(Some),
+            }
+        });
+        let responses = try_join_all(requests).await?;
+
+        let is_complete = |(response, position): &(&Option<LockResponse>, &usize)| {
+            response
+                .as_ref()
+                .is_some_and(|response| response.rows.iter().flatten().count() == batch[**position].1.len())
+        };
+        let kept = responses.iter().zip(open).take_while(is_complete).count();
+        if kept < open.len() && if_held == IfHeld::Abort {
+            self.doomed = true;
+            return Err(TxnError::retry(RetryCause::Lock));
+        }
+        if skip && !self.shared.config.breaks.lock_order {
+            let took_nothing = |response: &LockResponse, asked: usize| {
+                response.rows.iter().filter(|row| row.is_none()).count() == asked
+            };
+            let mut releases = Vec::new();
+            for (number, keys) in new_keys.into_iter().enumerate().skip(kept) {
+                if !responses[number].as_ref().is_some_and(|it| took_nothing(it, batch[open[number]].1.len())) {
+                    releases.push((&*self.parts[parts[number]].link, Operation::UnlockKeys { txn, keys }));
+                }
+            }
+            self.shared.ask_all(Some(txn), &releases, false).await?;
+            self.round_trips += u64::from(!releases.is_empty());
+        }
+
+        // In this order no response lies behind the snapshot that an earlier one has set or moved.
+        let mut responses: Vec<(LockResponse, usize)> = responses.into_iter().take(kept).flatten().zip(0..).collect();
+        responses.sort_unstable_by_key(|(response, number)| (response.snapshot, *number));
+        for (response, number) in responses {
+            let (position, mut locked) = (open[number], Vec::new());
+            let how = Locking { mode, ..Locking::default() };
+            self.record_locked(parts[number], &batch[position].1, how, response, &mut locked).await?;
+            values[position] = locked.into_iter().map(Locked::into_value).collect::<Result<_, _>>()?;
+        }
+        Ok(())
+    }
+}

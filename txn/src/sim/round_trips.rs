@@ -1,0 +1,230 @@
+//! Pins the round trips and messages of typical statements, without contention.
+//!
+//! The gateway has a follower of every set, and three other instances lead them. The counts cover the gateway's own
+//! requests up to its response. A commit takes one more round trip for replication, and its outcomes follow later.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::log::SimSet;
+use super::network::{Network, Port, Weather};
+use super::rng::Rng;
+use super::script::{REPLICAS, drive};
+use super::world::{Disk, Offset, SimTime};
+use crate::clock::Clock;
+use crate::coordinator::{Config, Coordinator, IfHeld, Options, ScanRange, SetReads, Transaction, TxnError, View};
+use crate::element;
+use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
+use crate::traits::{CallError, LocalReads, Sets};
+
+const INSTANCES: u32 = 3;
+/// The logs take a millisecond, which is lost in rounding.
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+
+/// A network with a fixed delay that counts the requests which a statement waits for.
+struct Metered {
+    port: Port,
+    messages: AtomicUsize,
+}
+
+impl Metered {
+    async fn delayed<T>(&self, counts: bool, call: impl Future<Output = T>) -> T {
+        self.messages.fetch_add(counts.into(), Ordering::Relaxed);
+        sleep(ROUND_TRIP / 2).await;
+        let response = call.await;
+        sleep(ROUND_TRIP / 2).await;
+        response
+    }
+}
+
+#[async_trait]
+impl Sets for Metered {
+    async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
+        let is_background = matches!(request.operation, Operation::Heartbeat | Operation::Resolve { .. });
+        self.delayed(!is_background, self.port.call(set, request)).await
+    }
+
+    fn leader_instance(&self, set: SetId) -> Option<u32> {
+        Some(set % INSTANCES)
+    }
+
+    async fn call_batch(&self, instance: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
+        assert!(requests.iter().all(|(set, _)| self.leader_instance(*set) == Some(instance)));
+        self.delayed(true, self.port.call_batch(instance, requests)).await
+    }
+
+    fn voucher(&self, set: SetId) -> Option<Voucher> {
+        self.port.voucher(set)
+    }
+
+    fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
+        self.port.local(set)
+    }
+}
+
+struct Grid {
+    sets: Vec<SetId>,
+    network: Arc<Metered>,
+    coordinator: Coordinator,
+    batches: bool,
+}
+
+impl Grid {
+    async fn start(sets: SetId, batches: bool) -> Grid {
+        let (rng, time) = (Arc::new(Rng::new(1)), SimTime::now());
+        let all: Vec<_> = (1..=sets).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), false)).collect();
+        let network = Network::new(rng, Weather { clocks: true, ..Weather::default() }, &all);
+        network.directed();
+        for set in &all {
+            for seat in 0..REPLICAS {
+                Disk::new(Offset::new(&time, 0)).start(set, seat, &network, &element::Options::default());
+            }
+            set.change_leader(0, 0);
+            tokio::spawn(drive(Arc::clone(set), Arc::new(AtomicBool::new(true))));
+        }
+        let port = Port { local_seat: Some(1), ..Port::new(&network) };
+        let network = Arc::new(Metered { port, messages: AtomicUsize::new(0) });
+        let clock = Arc::new(Clock::new(Arc::new(Offset::new(&time, 0))));
+        let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, network.clone(), clock, Config::default());
+        sleep(ROUND_TRIP).await;
+        Grid { sets: (1..=sets).collect(), network, coordinator, batches }
+    }
+
+    /// The round trips and messages of a transaction, with its commit.
+    async fn cost(&self, work: impl AsyncFnOnce(&mut Transaction) -> Result<(), TxnError>) -> (u128, usize) {
+        let options = Options { queues: true, batches: self.batches, ..Options::default() };
+        // Outcomes arrive, and all leaders have responded recently.
+        sleep(2 * ROUND_TRIP).await;
+        self.coordinator.begin(options.clone()).catch_up_with(&self.sets).await.unwrap();
+        let (began, mut txn) = (Instant::now(), self.coordinator.begin(options));
+        self.network.messages.store(0, Ordering::Relaxed);
+        work(&mut txn).await.unwrap();
+        txn.commit().await.unwrap();
+        (began.elapsed().as_millis() / ROUND_TRIP.as_millis(), self.network.messages.load(Ordering::Relaxed))
+    }
+
+    /// Scans a local index in every set.
+    async fn scan_index(&self, txn: &mut Transaction, view: Option<&mut View>) -> Result<(), TxnError> {
+        let (start, end) = (Bytes::from("index"), Bytes::from("index~"));
+        let range =
+            ScanRange { start, end, reverse: false, rows_max: 9, bytes_max: 999, program: None, condition: None };
+        let reads = |set: &SetId| SetReads { set: *set, keys: Vec::new(), ranges: vec![range.clone()] };
+        txn.read_batch(view, &Vec::from_iter(self.sets.iter().map(reads))).await.map(drop)
+    }
+
+    async fn index_read(&self) -> (u128, usize) {
+        let serializable = self.cost(async |txn| {
+            self.scan_index(txn, None).await?;
+            txn.get(2, &[key()]).await.map(drop)
+        });
+        let serializable = serializable.await;
+        let read_committed = self.cost(async |txn| {
+            let mut view = txn.view();
+            self.scan_index(txn, Some(&mut view)).await?;
+            txn.get_in(&mut view, 2, &[key()]).await?;
+            view.validate().await
+        });
+        assert_eq!(read_committed.await, serializable);
+        serializable
+    }
+}
+
+fn key() -> Bytes {
+    Bytes::from("row")
+}
+
+async fn read_unlocked(txn: &mut Transaction) -> Result<(), TxnError> {
+    assert!(txn.begin_optimistically(1));
+    txn.get(1, &[key()]).await.map(drop)
+}
+
+async fn lock(txn: &mut Transaction, sets: &[SetId], if_held: IfHeld) -> Result<(), TxnError> {
+    let batch: Vec<_> = sets.iter().map(|set| (*set, vec![key()])).collect();
+    txn.lock_sets(&batch, LockMode::Exclusive, if_held).await.map(drop)
+}
+
+async fn write(txn: &mut Transaction, sets: &[SetId]) -> Result<(), TxnError> {
+    for set in sets {
+        txn.put(*set, key(), Some(Bytes::from("value")), false).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn statements_by_key() {
+    super::runtime().block_on(async {
+        let grid = Grid::start(3, true).await;
+        assert_eq!(grid.cost(async |txn| txn.get(1, &[key()]).await.map(drop)).await, (1, 1), "read");
+        let update = grid.cost(async |txn| {
+            read_unlocked(txn).await?;
+            write(txn, &[1]).await
+        });
+        assert_eq!(update.await, (1, 1), "optimistic update");
+        let update = grid.cost(async |txn| {
+            lock(txn, &[1], IfHeld::Wait).await?;
+            lock(txn, &[1], IfHeld::Wait).await?;
+            write(txn, &[1]).await
+        });
+        assert_eq!(update.await, (2, 2), "SELECT FOR UPDATE, then UPDATE");
+        let upsert = grid.cost(async |txn| {
+            read_unlocked(txn).await?;
+            lock(txn, &[1, 2], IfHeld::Abort).await?;
+            write(txn, &[2]).await
+        });
+        assert_eq!(upsert.await, (2, 4), "upsert on a unique column");
+        let block = grid.cost(async |txn| {
+            let mut view = txn.view();
+            txn.get_in(&mut view, 1, &[key()]).await?;
+            view.validate().await?;
+            lock(txn, &[2], IfHeld::Wait).await?;
+            lock(txn, &[1], IfHeld::Wait).await?;
+            write(txn, &[1, 2]).await
+        });
+        assert_eq!(block.await, (4, 5), "read, insert, update");
+    });
+}
+
+#[test]
+fn a_cascade_takes_one_round_trip_to_find_the_children_and_one_to_lock_them() {
+    for (sets, messages) in [(3, 1 + 3 + 3 + 3), (12, 1 + 3 + 3 + 12)] {
+        super::runtime().block_on(async {
+            let grid = Grid::start(sets, true).await;
+            let cascade = grid.cost(async |txn| {
+                read_unlocked(txn).await?;
+                grid.scan_index(txn, None).await?;
+                lock(txn, &[1, 2, 3], IfHeld::Abort).await?;
+                lock(txn, &[2, 3], IfHeld::Abort).await?;
+                write(txn, &[1, 2, 3]).await
+            });
+            assert_eq!(cascade.await, (3, messages), "{sets} sets");
+        });
+    }
+}
+
+/// The first round trip and message get the snapshot. An instance that leads one of the sets saves both.
+#[test]
+fn the_messages_of_an_index_read_grow_with_instances_and_not_with_sets() {
+    let cost = |sets, batches| super::runtime().block_on(async { Grid::start(sets, batches).await.index_read().await });
+    assert_eq!(cost(3, true), (3, 1 + 2 + 3));
+    assert_eq!(cost(48, true), (3, 1 + 3 + 3));
+    assert_eq!(cost(12, false), (3, 1 + 11 + 12), "below feature level 3");
+}
+
+#[test]
+fn free_rows_of_any_number_of_sets_are_locked_in_one_round_trip() {
+    for (batches, round_trips) in [(true, 1 + 1), (false, 12 + 1)] {
+        super::runtime().block_on(async {
+            let grid = Grid::start(12, batches).await;
+            let update = grid.cost(async |txn| {
+                lock(txn, &grid.sets, IfHeld::Wait).await?;
+                write(txn, &grid.sets).await
+            });
+            assert_eq!(update.await, (round_trips, 12 + 12));
+        });
+    }
+}
