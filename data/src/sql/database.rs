@@ -112,6 +112,7 @@ impl storage::Database for Database {
         let queues = self.inner.feature_level() >= LEVEL_2 && options.age_of != Some(u64::MAX);
         let txn = self.inner.coordinator.begin(Options {
             queues,
+            batches: self.inner.feature_level() > LEVEL_2,
             age_of: options.age_of,
             id: options.id.clone(),
             ..Options::default()

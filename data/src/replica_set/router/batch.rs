@@ -1,0 +1,114 @@
+//! Carries requests to several replica sets that one instance leads, in one message (feature level 3).
+//!
+//! The requests are repeatable and independent. A set that is not loaded or not led there is left to the sender, which
+//! then searches for its leader with an ordinary call.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use futures::future::{BoxFuture, join_all};
+use quorate_raft::{InstanceId, vital};
+use quorate_txn::protocol::{Operation, Request, Response, SetId, Voucher};
+
+use super::{Receiver, Router, SERVICE, SERVING, decode_response, serve};
+use crate::store::element::Element;
+
+/// Takes the place of the set in a message's header. No set has this id.
+pub(super) const BATCH: SetId = 0;
+
+/// The maximum size of a batch that is decoded on the thread that received it, in bytes.
+const BRIEF_BATCH: usize = 4096;
+
+/// One request on the wire. A request's own encoding leaves out its voucher.
+type Item = (SetId, Request, Option<Voucher>);
+
+impl Router {
+    /// See [`quorate_txn::traits::Sets::call_batch`].
+    pub(super) async fn ask_batch(&self, to: InstanceId, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
+        if to == self.own {
+            // Concurrently, so that their leadership checks share one round of messages.
+            let serve = |(set, request)| async move { Some(self.element(set)?.serve(request).await) };
+            return vital(SERVING, join_all(requests.into_iter().map(serve))).await;
+        }
+        let Ok(bytes) = self.peers.call_around(to, SERVICE, encode(self.database, &requests)).await else {
+            return Vec::new();
+        };
+        decode_responses(&bytes).unwrap_or_else(|error| {
+            tracing::error!(instance = to, %error, "unexpected response from an instance");
+            Vec::new()
+        })
+    }
+}
+
+impl Receiver {
+    /// Serves a batch. Validations may read ranges from the store, so they stay off the Raft threads.
+    pub(super) fn serve_batch(&self, database: u32, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (elements, is_brief) = (self.elements.clone(), message.len() <= BRIEF_BATCH);
+        let route = move || {
+            let elements = elements.upgrade().ok_or("the instance is stopping")?;
+            let requests = decode(&message).map_err(|error| format!("decode a batch: {error}"))?;
+            Ok::<_, String>(Vec::from_iter(requests.map(|(set, request)| (elements.serving(database, set), request))))
+        };
+        let task = match is_brief.then(&route) {
+            Some(Ok(routed)) if routed.iter().all(|(_, it)| matches!(it.operation, Operation::Snapshot { .. })) => {
+                return Box::pin(serve_all(routed));
+            }
+            Some(routed) => self.runtime.spawn(async move { serve_all(routed?).await }),
+            None => self.runtime.spawn(async move { serve_all(route()?).await }),
+        };
+        Box::pin(async move { task.await.unwrap_or_else(|error| Err(format!("the batch failed: {error}"))) })
+    }
+}
+
+async fn serve_all(requests: Vec<(Option<Arc<Element>>, Request)>) -> Result<Bytes, String> {
+    let mut responses = Vec::with_capacity(requests.len());
+    for (element, request) in requests {
+        responses.push(async move { serve(element?, request).await.ok() });
+    }
+    postcard::to_stdvec(&join_all(responses).await).map(Bytes::from).map_err(|error| error.to_string())
+}
+
+fn encode(database: u32, requests: &[(SetId, Request)]) -> Bytes {
+    let mut head = Vec::with_capacity(8 + 128 * requests.len());
+    head.put_u32(database);
+    head.put_u32(BATCH);
+    let items: Vec<_> = requests.iter().map(|(set, request)| (set, request, request.voucher)).collect();
+    postcard::to_extend(&items, head).expect("a request has no unserialisable parts").into()
+}
+
+fn decode(message: &[u8]) -> postcard::Result<impl Iterator<Item = (SetId, Request)> + use<>> {
+    let items: Vec<Item> = postcard::from_bytes(message)?;
+    Ok(items.into_iter().map(|(set, request, voucher)| (set, Request { voucher, ..request })))
+}
+
+fn decode_responses(bytes: &[u8]) -> postcard::Result<Vec<Option<Response>>> {
+    let responses: Vec<Option<&[u8]>> = postcard::from_bytes(bytes)?;
+    responses.into_iter().map(|response| response.map(decode_response).transpose()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_txn::clock::Timestamp;
+    use quorate_txn::protocol::{Reply, Sender};
+
+    use super::super::encode_response;
+    use super::*;
+
+    #[test]
+    fn each_request_keeps_its_set_and_its_own_voucher() {
+        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, proof: true });
+        let vouched = |term| Request { voucher: Some(Voucher { voter: 9, leader: 4, term }), ..plain.clone() };
+        let requests = [(7, vouched(1)), (3, plain.clone()), (300, vouched(2))];
+        let message = encode(1, &requests);
+        assert_eq!(Vec::from_iter(decode(&message[8..]).unwrap()), requests);
+        assert!((8..message.len()).all(|end| decode(&message[8..end]).is_err()), "a truncated batch is refused");
+    }
+
+    #[test]
+    fn a_missing_response_does_not_shift_the_others() {
+        let response = |index| Response { clock: Timestamp::ZERO, term: Some(1), result: Ok(Reply::Valid { index }) };
+        let responses = [Some(response(1)), None, Some(response(3))];
+        let encoded = responses.clone().map(|response| response.map(|it| encode_response(it).unwrap()));
+        assert_eq!(decode_responses(&postcard::to_stdvec(&encoded[..]).unwrap()).unwrap(), responses);
+    }
+}
