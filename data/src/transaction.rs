@@ -11,6 +11,7 @@ mod ddl;
 mod id_set;
 mod isolation;
 mod keys;
+mod optimistic;
 mod routing;
 mod scan;
 
@@ -37,7 +38,7 @@ use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, table_key, transac
 use ddl::DdlState;
 use id_set::IdSet;
 use isolation::{WeakIsolation, changed_catalog};
-use keys::Shortcut;
+use optimistic::{Optimistic, Shortcut};
 use routing::Partial;
 
 /// How long a transaction that may hold locks waits for a table. The DDL that blocks it may be waiting for those locks.
@@ -87,6 +88,8 @@ pub struct SessionTransaction {
     is_first_attempt: bool,
     /// How its first read by key may bypass the leader.
     shortcut: Option<Shortcut>,
+    optimistic: Option<Optimistic>,
+    has_lock_timeout: bool,
     /// A statement has begun.
     has_level: bool,
     /// `None` at SERIALIZABLE.
@@ -148,6 +151,8 @@ impl SessionTransaction {
             queues,
             is_first_attempt: false,
             shortcut: None,
+            optimistic: None,
+            has_lock_timeout: false,
             has_level: false,
             weak: None,
             read_mark: None,
@@ -340,6 +345,7 @@ impl Transaction for SessionTransaction {
             self.database.optimism.note_conflict();
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
+        self.has_lock_timeout = options.lock_timeout.is_some();
         self.set_lock_timeout(options.lock_timeout);
     }
 
@@ -384,7 +390,11 @@ impl Transaction for SessionTransaction {
     }
 
     fn only_changes(&mut self) {
-        self.shortcut = self.may_skip_locks().then_some(Shortcut::Optimism);
+        self.shortcut = self.may_be_optimistic().then_some(Shortcut::Optimism);
+    }
+
+    fn is_optimistic(&mut self) -> bool {
+        self.try_optimism()
     }
 
     fn may_skip_locks(&self) -> bool {
@@ -551,6 +561,11 @@ impl Transaction for SessionTransaction {
         self.get_keys(keys, mode).await
     }
 
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
+        self.txn.read_as_of(None);
+        self.lock_two_steps(keys, next).await
+    }
+
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         self.relies_on_map().await;
         if !wait {
@@ -587,7 +602,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
-        self.txn.read_as_of(self.read_mark.map(|mark| mark.0));
+        self.txn.read_as_of(self.read_mark.filter(|_| scan.client).map(|mark| mark.0));
         self.scan_many(scan).await
     }
 
@@ -693,6 +708,8 @@ impl Transaction for SessionTransaction {
 
     async fn validate(&mut self) -> Result<(), Error> {
         if self.weak.is_some() {
+            // An error must not come from a row whose lock the statement should have waited for.
+            Box::pin(self.end_optimism()).await?;
             Box::pin(self.validate_view()).await?;
         }
         self.compare_pending().await?;
@@ -709,6 +726,9 @@ impl Transaction for SessionTransaction {
             return Err(Durability::refusal("COMMIT"));
         }
         self.compare_pending().await?;
+        if self.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
+            Box::pin(self.end_optimism()).await?;
+        }
         if let Some(altered) = self.altered.clone() {
             Box::pin(self.prepare_ddl(altered)).await?;
         }

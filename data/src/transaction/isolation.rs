@@ -207,9 +207,9 @@ impl SessionTransaction {
     }
 
     /// Advances the snapshot before a range read that the commit depends on, which must not be older than the
-    /// statement.
+    /// statement. An optimistic statement is retried instead if its snapshot proves too old.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
-        let Some(weak) = &self.weak else { return Ok(()) };
+        let Some(weak) = self.weak.as_ref().filter(|_| self.optimistic.is_none()) else { return Ok(()) };
         let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
         Box::pin(self.txn.catch_up_with(&behind)).await.map_err(self.fail())?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.extend(&behind));
@@ -267,6 +267,10 @@ impl SessionTransaction {
         let Some(weak) = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) else {
             return Ok(());
         };
+        // Its reads may be stale, and its locks out of order.
+        if self.optimistic.is_some() {
+            return Err(Error::retry("could not serialize access due to concurrent update"));
+        }
         (self.pending, self.compares_map) = weak.before.clone();
         self.expected.clear();
         self.compare_pending().await?;

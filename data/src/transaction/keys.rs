@@ -3,22 +3,17 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use futures::future::join;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock};
-use quorate_txn::coordinator::{Locked, Locking, SetReads, TxnError};
+use quorate_txn::coordinator::{HELD_ROWS_MAX, IfHeld, Locked, Locking, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 
 use super::SessionTransaction;
 use crate::database::errors::lock_not_available;
 
-/// How a single-statement transaction may start at this instance's own element (rule 27, local snapshots).
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Shortcut {
-    /// A read that needs no message if the element has a lease.
-    Lease,
-    /// It changes a row without locking it first, so that its commit is its only message.
-    Optimism,
-}
+/// The sets to ask, each with the positions of its keys.
+type KeysBySet = Vec<(SetId, Vec<usize>)>;
 
 impl SessionTransaction {
     /// See [`quorate_sql::storage::Transaction::get`].
@@ -33,15 +28,15 @@ impl SessionTransaction {
         } else {
             self.relies_on_map().await;
         }
-        if let Some(shortcut) = self.shortcut.take()
-            && self.take_shortcut(shortcut, keys, mode)
-        {
+        // The first lock of a statement that only now becomes optimistic is in order, so it can be awaited.
+        let may_abort = self.optimistic.is_some();
+        if self.shortcut.is_some() && self.take_shortcut(keys, mode) {
             mode = ReadMode::Snapshot;
         }
         match mode {
-            ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
+            ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true, may_abort)).await,
             ReadMode::Claim if self.weak.is_some() || (self.repeats && self.queues) => {
-                return Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false)).await;
+                return Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false, may_abort)).await;
             }
             _ => self.take_cut(false).await?,
         }
@@ -54,8 +49,8 @@ impl SessionTransaction {
         let mut values = vec![None; keys.len()];
         let by_set = self.by_set(keys, false).await?;
         let keys_at = |places: &[usize]| -> Vec<Bytes> { places.iter().map(|at| keys[*at].1.clone()).collect() };
-        // Below serializable, keys that the commit relies on are read through the lock table, one set at a time.
-        if (by_set.len() > 1 || self.partial.allowed) && (in_view || self.weak.is_none()) {
+        let reads_newest = !in_view && self.reads_newest();
+        if (by_set.len() > 1 || self.partial.allowed) && !reads_newest {
             let reads =
                 |(set, places): &(SetId, Vec<usize>)| SetReads { set: *set, keys: keys_at(places), ranges: Vec::new() };
             let batch = by_set.iter().map(reads).collect();
@@ -64,6 +59,9 @@ impl SessionTransaction {
                 places.into_iter().zip(results.values).for_each(|(at, value)| values[at] = value);
             }
             return Ok(values);
+        }
+        if by_set.len() > 1 && !self.partial.allowed {
+            return Box::pin(self.get_newest(keys, by_set)).await;
         }
         for (set, places) in by_set {
             let wanted = keys_at(&places);
@@ -79,27 +77,9 @@ impl SessionTransaction {
         Ok(values)
     }
 
-    /// Tries to start the transaction at the local element of the set that owns all keys. Returns whether it did.
-    fn take_shortcut(&mut self, shortcut: Shortcut, keys: &[(Placement, Bytes)], mode: ReadMode) -> bool {
-        let mut owners = keys.iter().map(|(placement, _)| match placement {
-            Placement::Slot(slot) if !self.known.map.closed.contains(slot) => Some(self.known.map.owner(*slot)),
-            _ => None,
-        });
-        let Some(set) = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first))) else {
-            return false;
-        };
-        match (shortcut, mode) {
-            (Shortcut::Lease, ReadMode::Client) => !self.partial.allowed && self.txn.begin_by_lease(set),
-            (Shortcut::Optimism, ReadMode::EXCLUSIVE) => {
-                keys.len() == 1 && self.database.optimism.allows() && self.txn.begin_optimistically(set)
-            }
-            _ => false,
-        }
-    }
-
     /// Groups the positions of the keys by the set to ask.
-    async fn by_set(&mut self, keys: &[(Placement, Bytes)], locks: bool) -> Result<Vec<(SetId, Vec<usize>)>, Error> {
-        let mut by_set: Vec<(SetId, Vec<usize>)> = Vec::new();
+    async fn by_set(&mut self, keys: &[(Placement, Bytes)], locks: bool) -> Result<KeysBySet, Error> {
+        let mut by_set: KeysBySet = Vec::new();
         for (at, (placement, _)) in keys.iter().enumerate() {
             // Changing a duplicated row locks it in every set.
             let sets = if locks && *placement == Placement::Duplicate {
@@ -124,6 +104,7 @@ impl SessionTransaction {
         keys: &[(Placement, Bytes)],
         how: RowLock,
         is_seen: bool,
+        may_abort: bool,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let skip = how.if_locked != IfLocked::Wait;
         if skip && !self.queues {
@@ -132,13 +113,89 @@ impl SessionTransaction {
         }
         let mode = if how.shared && self.queues { LockMode::Shared } else { LockMode::Exclusive };
         let is_seen = is_seen && !keys.iter().any(|(_, key)| is_system_key(key));
-        if is_seen {
-            self.validate_before_locking().await?;
-        }
         let mut by_set = self.by_set(keys, true).await?;
         // A consistent lock order avoids deadlocks.
         by_set.sort_unstable_by_key(|(set, _)| *set);
-        let (mut values, mut skipped) = (vec![None; keys.len()], HashSet::new());
+        let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);
+        let values = if skip || (is_seen && is_repeatable) {
+            if is_seen {
+                self.validate_before_locking().await?;
+            }
+            Box::pin(self.lock_in_turn(keys, by_set, mode, how.if_locked, is_seen)).await?
+        } else {
+            let aborts = may_abort && self.aborts_on_held_locks(keys.len()).await?;
+            let mut batch = batch_of(keys, &by_set);
+            if aborts && !batch.is_empty() {
+                self.add_skipped_lock(&mut batch);
+            }
+            let if_held = if aborts { IfHeld::Abort } else { IfHeld::Wait };
+            let values = self.lock_batch(&batch, mode, if_held, is_seen).await?;
+            in_key_order(keys.len(), by_set, &batch, values)
+        };
+        self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        // The row may have moved, and a client that is told it does not exist may never commit.
+        if is_seen && values.contains(&None) {
+            Box::pin(self.compare_pending()).await?;
+        }
+        Ok(values)
+    }
+
+    /// See [`quorate_sql::storage::Transaction::lock_before`]. The caller's second lock finds `next` remembered.
+    pub(super) async fn lock_two_steps(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        next: &[(Placement, Bytes)],
+    ) -> Result<(), Error> {
+        let is_read_committed = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted);
+        if !is_read_committed || self.optimistic.is_some() || keys.is_empty() || next.len() > HELD_ROWS_MAX {
+            return self.get_keys(keys, ReadMode::EXCLUSIVE).await.map(drop);
+        }
+        self.relies_on_map().await;
+        let mut batch = Vec::new();
+        let next: Vec<_> = next.iter().filter(|key| !keys.contains(key)).cloned().collect();
+        for step in [keys, &next] {
+            let mut by_set = self.by_set(step, true).await?;
+            by_set.sort_unstable_by_key(|(set, _)| *set);
+            batch.extend(batch_of(step, &by_set));
+        }
+        self.lock_batch(&batch, LockMode::Exclusive, IfHeld::Wait, true).await?;
+        self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        Ok(())
+    }
+
+    /// Locks in all sets at once, as far as the keys are free. [`Self::validate_before_locking`] happens in the same
+    /// round trip: its requests leave first, and do not wait for the locks.
+    async fn lock_batch(
+        &mut self,
+        batch: &[(SetId, Vec<Bytes>)],
+        mode: LockMode,
+        if_held: IfHeld,
+        is_seen: bool,
+    ) -> Result<Vec<Vec<Option<Bytes>>>, Error> {
+        let weak = self.weak.as_mut().filter(|weak| is_seen && weak.isolation == Isolation::ReadCommitted);
+        let (validated, locked) = match weak.map(|weak| &mut weak.read_view.view).filter(|view| view.has_begun()) {
+            Some(view) => Box::pin(join(view.validate(), self.txn.lock_sets(batch, mode, if_held))).await,
+            None => (Ok(()), self.txn.lock_sets(batch, mode, if_held).await),
+        };
+        // Some sets may hold locks even after an error.
+        batch.iter().for_each(|(set, _)| self.writes_in(*set));
+        let locked = locked.and_then(|locked| validated.map(|()| locked)).map_err(self.fail())?;
+        if let Some(weak) = &mut self.weak {
+            weak.locked_in = locked.asked.or(weak.locked_in);
+        }
+        Ok(locked.values)
+    }
+
+    /// Locks one set after the other, for locks that skip rows or that are checked against the view.
+    async fn lock_in_turn(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        by_set: KeysBySet,
+        mode: LockMode,
+        if_locked: IfLocked,
+        is_seen: bool,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let (mut values, mut skipped, skip) = (vec![None; keys.len()], HashSet::new(), if_locked != IfLocked::Wait);
         for (set, mut places) in by_set {
             places.retain(|at| !skipped.contains(at));
             let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();
@@ -152,7 +209,7 @@ impl SessionTransaction {
             for (at, locked) in places.into_iter().zip(found) {
                 values[at] = match locked {
                     Locked::Value(value) => value,
-                    Locked::Skipped if how.if_locked == IfLocked::Fail => {
+                    Locked::Skipped if if_locked == IfLocked::Fail => {
                         return Err(lock_not_available(&keys[at].1, &self.own_catalog()));
                     }
                     Locked::Skipped => {
@@ -162,22 +219,66 @@ impl SessionTransaction {
                 };
             }
         }
-        self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
-        // The row may have moved, and a client that is told it does not exist may never commit.
-        if is_seen && values.contains(&None) {
-            Box::pin(self.compare_pending()).await?;
-        }
         Ok(values)
     }
 
-    /// Reads keys that the commit relies on. Below serializable they are the newest, however long ago the snapshot was
-    /// taken.
+    /// Whether keys that the commit relies on must be the newest, however long ago the snapshot was taken. An
+    /// optimistic statement is retried instead if they are not.
+    fn reads_newest(&self) -> bool {
+        self.weak.is_some() && self.optimistic.is_none()
+    }
+
+    /// [`Self::get_relied_on`] in several sets at once. Catalog rows that are still to be compared go with the first.
+    async fn get_newest(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        mut by_set: KeysBySet,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        by_set.sort_unstable_by_key(|(set, _)| *set);
+        let (mut batch, catalog_keys) = (batch_of(keys, &by_set), self.pending_keys());
+        let (first, own) = (batch[0].0, batch[0].1.len());
+        self.read_from.get_or_insert(first);
+        batch[0].1.extend(catalog_keys);
+        let read = match self.txn.lock_sets(&batch, LockMode::Unlocked, IfHeld::Wait).await {
+            Err(TxnError::Unavailable { set: down }) if down != first && !self.pending.is_empty() => {
+                // The set may have left the database. A changed map makes the statement retry.
+                Box::pin(self.compare_catalog(first, false)).await?;
+                Err(TxnError::Unavailable { set: down })
+            }
+            read => read,
+        };
+        let values = read.map_err(self.fail())?.values;
+        self.compare(first, &values[0][own..]).await?;
+        Ok(in_key_order(keys.len(), by_set, &batch, values))
+    }
+
+    /// Reads keys that the commit relies on.
     pub(super) async fn get_relied_on(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        if self.weak.is_none() {
+        if !self.reads_newest() {
             return self.txn.get(set, keys).await;
         }
         let newest =
             Box::pin(self.txn.lock(set, keys, Locking { mode: LockMode::Unlocked, ..Locking::default() })).await?;
         Ok(newest.into_iter().map(|locked| if let Locked::Value(value) = locked { value } else { None }).collect())
     }
+}
+
+fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<Bytes>)> {
+    by_set.iter().map(|(set, places)| (*set, places.iter().map(|at| keys[*at].1.clone()).collect())).collect()
+}
+
+/// Puts the values of a batch into the order of the keys. The batch may have more sets, and more keys at the end of each.
+fn in_key_order(
+    keys: usize,
+    by_set: KeysBySet,
+    batch: &[(SetId, Vec<Bytes>)],
+    found: Vec<Vec<Option<Bytes>>>,
+) -> Vec<Option<Bytes>> {
+    let (mut values, mut by_set) = (vec![None; keys], by_set.into_iter().peekable());
+    for ((set, _), found) in batch.iter().zip(found) {
+        if let Some((_, places)) = by_set.next_if(|(wanted, _)| wanted == set) {
+            places.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
+        }
+    }
+    values
 }

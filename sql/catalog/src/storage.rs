@@ -291,6 +291,12 @@ pub trait Transaction: Send {
     fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
         let _ = timeout;
     }
+    /// Locks `keys` exclusively. The caller will lock `next` right afterwards, so they may be locked in the same round
+    /// trip, but are never held during a wait for `keys`.
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
+        let _ = next;
+        self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
+    }
     /// Locks all rows of a range, there or not, against writers. 55P03 if they are not free and it may not `wait`.
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
     /// Declares, before anything is read, that the transaction will only read. Then it may get a snapshot that no writer can spoil.
@@ -300,6 +306,11 @@ pub trait Transaction: Send {
     }
     /// Declares that the running statement locks rows only to change them. If it is repeated unseen when it loses, it may be tried without waiting for those locks.
     fn only_changes(&mut self) {}
+    /// Whether the running statement is retried unseen instead of waiting for locks, so that their order does not
+    /// matter. A call before its first read by key may make it so.
+    fn is_optimistic(&mut self) -> bool {
+        false
+    }
     /// Whether the running statement may change rows that it has scanned and not locked. Then it loses against whoever holds one instead of waiting, so it has to be
     /// one that is repeated unseen, with locks.
     fn may_skip_locks(&self) -> bool {

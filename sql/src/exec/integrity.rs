@@ -325,7 +325,8 @@ pub(super) async fn children(
     let parts = |index: &&Index| first_parts(index, columns, &parents[0]).len();
     let index =
         complete.chain(&of_rows).max_by_key(parts).filter(|index| parts(index) > 0 && parents.len() <= RANGES_MAX);
-    let scan = Scan::of_all(table, table.storage_id);
+    // Short scans ask all replica sets at once, and for many parents together.
+    let scan = Scan { short: index.is_some(), ..Scan::of_all(table, table.storage_id) };
     let mut spans = match index {
         Some(index) => parents
             .iter()
@@ -336,7 +337,8 @@ pub(super) async fn children(
     Span::put_in_order(&mut spans);
     let (mut entries, mut found) = (Entries::new(spans, scan), Vec::new());
     // A child that is read and then waited for would end the transaction by having changed.
-    let locks = enough.is_none() && context.settings.isolation() != Isolation::Serializable;
+    let is_exact = index.is_some_and(|index| parts(&index) == columns.len());
+    let locks = enough.is_none() && (is_exact || context.settings.isolation() != Isolation::Serializable);
     let mode = if locks { ReadMode::EXCLUSIVE } else { ReadMode::Snapshot };
     while enough.is_none_or(|enough| found.len() < enough)
         && let Some(page) = entries.next(&mut super::Reader::Direct(transaction)).await?

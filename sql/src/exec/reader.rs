@@ -319,7 +319,7 @@ impl RangeReader {
     /// The request for the beginnings of `ranges`, each read as `scan` says.
     pub(super) fn batch(scan: &Scan, ranges: Vec<(Placement, std::ops::Range<Bytes>)>) -> RangeScan {
         let rows_max = scan.limit.map_or(RANGE_ROWS, |limit| limit.clamp(1, RANGE_ROWS.into()) as u32);
-        RangeScan { ranges, reverse: scan.reverse, rows_max, short: scan.short }
+        RangeScan { ranges, reverse: scan.reverse, rows_max, short: scan.short, client: scan.client }
     }
 
     /// Moves behind rows that were read from the beginning of its range.

@@ -2,6 +2,7 @@
 //!
 //! The keys that decide are locked, whether or not they are there, and read as they are now. So those who race for a key take turns, and each sees
 //! what the one before has left. Below serializable they are looked at first, to lock no more than PostgreSQL does, and rows before their entries.
+//! An optimistic statement needs no such care, because it waits for no lock.
 
 use std::collections::HashSet;
 
@@ -71,7 +72,8 @@ impl<'a> Upserter<'a> {
             changes.complete(self.target, row, transaction).await?;
             arbiters.push(self.arbiters(&scope, row)?);
         }
-        if changes.run.context.settings.isolation() != Isolation::Serializable {
+        let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
+        if is_weak && !(rows.len() == 1 && transaction.is_optimistic()) {
             self.look_first(&mut rows, &mut arbiters, transaction).await?;
         }
         let mut stored = transaction.get(&keys_of(&arbiters), ReadMode::EXCLUSIVE).await?.into_iter();
@@ -91,7 +93,13 @@ impl<'a> Upserter<'a> {
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
                     let both: Row = old.row.iter().cloned().chain(row).collect();
-                    let Some(mut new) = self.updated(new_row, &both, changes, transaction).await? else { continue };
+                    let Some(mut new) = self.updated(new_row, &both, changes, transaction).await? else {
+                        // The lock may have been skipped, and its holder may be about to make the condition true.
+                        if is_weak && transaction.is_optimistic() {
+                            transaction.get(&[(old.placement, old.key)], ReadMode::EXCLUSIVE).await?;
+                        }
+                        continue;
+                    };
                     if changes.has_triggers()
                         && !Box::pin(changes.before_row(Some(&old), Some(&mut new), transaction)).await?
                     {
@@ -164,7 +172,7 @@ impl<'a> Upserter<'a> {
                 arbiters.push(its);
             }
         }
-        if updates { transaction.get(&in_the_way, ReadMode::EXCLUSIVE).await.map(drop) } else { Ok(()) }
+        if updates { transaction.lock_before(&in_the_way, &keys_of(arbiters)).await } else { Ok(()) }
     }
 
     async fn locked_row(

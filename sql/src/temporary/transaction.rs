@@ -144,6 +144,10 @@ impl Transaction for TemporaryTransaction {
         self.inner.only_changes();
     }
 
+    fn is_optimistic(&mut self) -> bool {
+        self.inner.is_optimistic()
+    }
+
     fn may_skip_locks(&self) -> bool {
         self.inner.may_skip_locks()
     }

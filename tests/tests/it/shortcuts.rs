@@ -104,3 +104,39 @@ async fn a_change_of_one_row_takes_one_round_trip_to_its_leader_and_a_block_two(
     grid.link_all(follower, Link::Open(Duration::ZERO));
     grid.finish().await;
 }
+
+/// Autocommit statements skip locks, and blocks try all sets at once. Neither may make the other fail or deadlock.
+#[tokio::test(flavor = "multi_thread")]
+async fn optimistic_statements_and_parallel_locks_fail_no_read_committed_transaction() {
+    const ROUNDS: i64 = 25;
+    let grid = Grid::start_with(Options { replica_sets: 6, ..Options::default() }).await;
+    let schema = "CREATE TABLE p (id int PRIMARY KEY, name int UNIQUE, n int); \
+        CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p ON DELETE CASCADE); CREATE INDEX ON c (p); \
+        INSERT INTO p SELECT g, g, 0 FROM generate_series(1, 200) g; \
+        INSERT INTO c SELECT g, 101 + g / 3 FROM generate_series(0, 299) g";
+    grid.session(1).batch(schema).await.unwrap();
+    let client = async |gateway: usize| {
+        let mut session = grid.session(gateway);
+        session.batch("SET default_transaction_isolation = 'read committed'").await.unwrap();
+        for round in 0..ROUNDS {
+            let (id, parent) = (round % 8 + 1, 101 + 4 * round);
+            for statement in [
+                format!("INSERT INTO p VALUES (0, {id}, 0) ON CONFLICT (name) DO UPDATE SET n = p.n + 1"),
+                format!("UPDATE p SET n = n + 1 WHERE id = {id}"),
+                format!("DELETE FROM p WHERE id = {parent}"),
+                format!("DELETE FROM p WHERE id IN ({parent} + 1, {parent} + 2, {parent} + 3)"),
+                "BEGIN".to_owned(),
+                "SELECT FROM p WHERE id IN (1, 2, 3, 4, 5, 6, 7, 8) FOR UPDATE".to_owned(),
+                format!("UPDATE p SET n = n + 1 WHERE id = {id}"),
+                "COMMIT".to_owned(),
+            ] {
+                session.batch(&statement).await.unwrap();
+            }
+        }
+    };
+    join_all((1..=3).map(client)).await;
+    let mut session = grid.session(1);
+    assert_eq!(session.number("SELECT sum(n) FROM p").await.unwrap(), 3 * 3 * ROUNDS);
+    assert_eq!(session.number("SELECT count(*) FROM c").await.unwrap(), 0);
+    grid.finish().await;
+}

@@ -93,7 +93,7 @@ impl SessionTransaction {
         led.or_else(|| candidates.next())
     }
 
-    async fn compare_catalog(&mut self, set: SetId, in_view: bool) -> Result<(), Error> {
+    pub(in crate::transaction) async fn compare_catalog(&mut self, set: SetId, in_view: bool) -> Result<(), Error> {
         if in_view {
             return self.get_in_view(set, &[]).await.map(drop);
         }

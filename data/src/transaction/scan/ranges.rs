@@ -1,5 +1,7 @@
 //! Multi-range scans: routes each range to its replica sets, and drops rows that a set holds but does not serve.
 
+use std::collections::BTreeSet;
+
 use quorate_sql::error::Error;
 use quorate_sql::storage::{RangeRows, RangeScan};
 use quorate_txn::coordinator::RangeMerge;
@@ -11,7 +13,7 @@ use crate::transaction::SessionTransaction;
 impl SessionTransaction {
     /// See [`quorate_sql::storage::Transaction::scan_ranges`].
     pub(in crate::transaction) async fn scan_many(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
-        let in_view = self.weak.is_some();
+        let in_view = scan.client && self.weak.is_some();
         if !in_view {
             self.relies_on_map().await;
         }
@@ -22,6 +24,10 @@ impl SessionTransaction {
                 _ => self.sets(*placement).await?,
             };
             ranges.push((sets, range.clone()));
+        }
+        if !in_view && self.weak.is_some() {
+            let sets: BTreeSet<SetId> = ranges.iter().flat_map(|(sets, _)| sets).copied().collect();
+            self.catch_up(&Vec::from_iter(sets)).await?;
         }
         let mut merge = RangeMerge::new(ranges, scan.reverse, scan.rows_max);
         while let Some(batch) = merge.next_batch() {

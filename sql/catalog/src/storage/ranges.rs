@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Placement, Scan, StoredRow, Transaction};
 use crate::error::Error;
 
-/// Key ranges to read for a client's statement, as [`Scan::client`].
+/// Key ranges to read in one call.
 #[derive(Clone, Debug)]
 pub struct RangeScan {
     /// Whole keys, start inclusive, end exclusive. The ranges may come in any order and may overlap.
@@ -19,6 +19,8 @@ pub struct RangeScan {
     pub rows_max: u32,
     /// As [`Scan::short`].
     pub short: bool,
+    /// As [`Scan::client`].
+    pub client: bool,
 }
 
 /// The first rows of one range, in key order and without gaps.
@@ -56,7 +58,7 @@ impl RangeScan {
                 program: None,
                 condition: None,
                 short: self.short,
-                client: true,
+                client: self.client,
             };
             let mut page = transaction.scan(&scan, None).await?;
             while page.rows.is_empty() && page.next.is_some() {

@@ -1,0 +1,109 @@
+//! Autocommit statements that start without a lock (rule 27, local snapshots), at SERIALIZABLE and READ COMMITTED.
+//!
+//! Such a statement is retried with ordinary locks after any conflict, unseen by its client. It must not make other
+//! READ COMMITTED transactions fail instead. A commit in one set cannot, since the leader checks the row's lock in the
+//! same step. A prepare in another set could, so at READ COMMITTED the skipped lock is taken before any two-phase
+//! commit. It then comes out of order, so the statement never waits for a lock: it aborts if one is held.
+
+use bytes::Bytes;
+use quorate_sql::error::Error;
+use quorate_sql::storage::{Isolation, Placement, ReadMode};
+use quorate_txn::coordinator::IfHeld;
+use quorate_txn::protocol::{LockMode, SetId};
+
+use super::SessionTransaction;
+
+/// A statement that locks more keys waits for the others, because its retry would waste too much.
+const KEYS_MAX: usize = 1024;
+
+/// How a single-statement transaction may start at this instance's own element.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shortcut {
+    /// A read that needs no message if the element has a lease.
+    Lease,
+    /// It changes a row without locking it first, so that its commit is its only message.
+    Optimism,
+}
+
+/// The state of a statement that runs optimistically.
+#[derive(Default)]
+pub(super) struct Optimistic {
+    /// The number of keys that it has locked.
+    keys: usize,
+    /// At READ COMMITTED, the key that was read without its lock.
+    skipped_lock: Option<(SetId, Bytes)>,
+}
+
+impl SessionTransaction {
+    /// Whether the running statement may become optimistic.
+    pub(super) fn may_be_optimistic(&self) -> bool {
+        let is_possible = |isolation| isolation == Isolation::ReadCommitted && !self.has_lock_timeout;
+        self.is_first_attempt && self.weak.as_ref().is_none_or(|weak| is_possible(weak.isolation))
+    }
+
+    /// Makes the statement optimistic, if it has not read by key yet and there were no recent conflicts.
+    pub(super) fn try_optimism(&mut self) -> bool {
+        if self.optimistic.is_none() && self.shortcut == Some(Shortcut::Optimism) {
+            if self.database.optimism.allows() {
+                self.optimistic = Some(Optimistic::default());
+            } else {
+                self.shortcut = None;
+            }
+        }
+        self.optimistic.is_some()
+    }
+
+    /// Tries to start the transaction at the local element of the set that owns all keys. Returns whether it did.
+    pub(super) fn take_shortcut(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> bool {
+        let mut owners = keys.iter().map(|(placement, _)| match placement {
+            Placement::Slot(slot) if !self.known.map.closed.contains(slot) => Some(self.known.map.owner(*slot)),
+            _ => None,
+        });
+        let set = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first)));
+        let is_taken = match (self.shortcut, set, mode, keys) {
+            (Some(Shortcut::Lease), Some(set), ReadMode::Client, _) => {
+                !self.partial.allowed && self.txn.begin_by_lease(set)
+            }
+            (Some(Shortcut::Optimism), Some(set), ReadMode::EXCLUSIVE, [(_, key)]) => {
+                let is_taken = self.try_optimism() && self.txn.begin_optimistically(set);
+                if let Some(optimistic) = self.optimistic.as_mut().filter(|_| is_taken && self.weak.is_some()) {
+                    optimistic.skipped_lock = Some((set, key.clone()));
+                }
+                is_taken
+            }
+            _ => false,
+        };
+        self.shortcut = None;
+        is_taken
+    }
+
+    /// Whether a request for so many more locks must abort instead of waiting. Ends the optimism of a large statement.
+    pub(super) async fn aborts_on_held_locks(&mut self, keys: usize) -> Result<bool, Error> {
+        let Some(optimistic) = &mut self.optimistic else { return Ok(false) };
+        optimistic.keys += keys;
+        if optimistic.keys > KEYS_MAX {
+            self.end_optimism().await?;
+        }
+        Ok(self.optimistic.is_some() && self.weak.is_some())
+    }
+
+    /// Adds the skipped lock to a batch of locks that will abort instead of waiting. The other keys keep their places.
+    pub(super) fn add_skipped_lock(&mut self, batch: &mut Vec<(SetId, Vec<Bytes>)>) {
+        let Some((set, key)) = self.optimistic.as_mut().and_then(|it| it.skipped_lock.take()) else { return };
+        match batch.binary_search_by_key(&set, |(set, _)| *set) {
+            Ok(at) => batch[at].1.push(key),
+            Err(at) => batch.insert(at, (set, vec![key])),
+        }
+    }
+
+    /// Takes the skipped lock. The statement continues like any other.
+    pub(super) async fn end_optimism(&mut self) -> Result<(), Error> {
+        let mut batch = Vec::new();
+        self.add_skipped_lock(&mut batch);
+        if !batch.is_empty() {
+            Box::pin(self.txn.lock_sets(&batch, LockMode::Exclusive, IfHeld::Abort)).await.map_err(self.fail())?;
+        }
+        self.optimistic = None;
+        Ok(())
+    }
+}
