@@ -144,8 +144,8 @@ def compare_cpu(arguments: argparse.Namespace) -> bool:
     few, many = (cpu_per_index_read(arguments, sets) for sets in (FEW_SETS, MANY_SETS))
     met = many / few <= TARGET_CPU_RATIO
     print(
-        f"\nCPU per index read: {few * 1e6:.0f} µs with {FEW_SETS} replica sets, {many * 1e6:.0f} µs with {MANY_SETS}. "
-        f"Ratio {many / few:.1f}, target {TARGET_CPU_RATIO}: {peers.verdict(met)}"
+        f"\nCPU per index read: {few * 1e6:.0f} µs with {FEW_SETS} replica sets, {many * 1e6:.0f} µs with {MANY_SETS}."
+        f" Ratio {many / few:.1f}, target {TARGET_CPU_RATIO}: {peers.verdict(met)}"
     )
     return met
 

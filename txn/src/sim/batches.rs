@@ -1,4 +1,5 @@
-//! Clients that read or lock in several replica sets in one batch: keys, or overlapping ranges that are merged across all sets.
+//! Clients that read or lock in several replica sets in one batch: keys, or overlapping ranges that are merged
+//! across all sets.
 //!
 //! A key that a range covers without returning it counts as read and absent, so the history checks catch phantoms.
 

@@ -43,7 +43,7 @@ impl Transaction {
         Fetch { reader: self, part, patience, state }
     }
 
-    /// Whether a fetch would begin by asking the leader for the index that covers the snapshot, unless it is a writer's.
+    /// Whether a reader's fetch would begin by asking the leader for the index that covers the snapshot.
     pub(super) fn lacks_index(&self, at: usize, reads: &[ReadOp]) -> bool {
         let part = &self.parts[at];
         part.index.is_none()

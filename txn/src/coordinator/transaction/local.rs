@@ -49,8 +49,8 @@ impl Transaction {
         true
     }
 
-    /// Reads other sets than the one that gave a local snapshot. Such a snapshot is as old as its set's last entry, so it
-    /// moves up. The earlier reads are validated in the same round trip, and the new ones count only if that succeeds.
+    /// Reads other sets than the one that gave a local snapshot. Such a snapshot is as old as its set's last entry, so
+    /// it moves up. The earlier reads are validated in the same round trip. The new ones count only if that succeeds.
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let to = self.above(self.shared.clock.now());
         let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].spans.is_empty());
