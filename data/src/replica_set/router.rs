@@ -32,6 +32,8 @@ use crate::store::activity::is_regular;
 use crate::store::disk::{Disk, SpaceLevel};
 use crate::store::element::Element;
 
+mod batch;
+
 /// The peer service for requests to leaders.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE;
 
@@ -291,6 +293,14 @@ impl Sets for Router {
         Some(Voucher { voter: group.element(), leader, term })
     }
 
+    fn leader_instance(&self, set: SetId) -> Option<InstanceId> {
+        self.sets.read().get(&set)?.leader
+    }
+
+    async fn call_batch(&self, instance: InstanceId, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
+        self.ask_batch(instance, requests).await
+    }
+
     fn successions(&self) -> Vec<Succession> {
         self.successions.read().clone()
     }
@@ -360,6 +370,9 @@ impl Service for Receiver {
             return Box::pin(futures::future::ready(Err("the request is truncated".into())));
         }
         let (database, set) = (message.get_u32(), message.get_u32());
+        if set == batch::BATCH {
+            return self.serve_batch(database, message);
+        }
         let element = self.elements.upgrade().and_then(|elements| elements.serving(database, set));
         let Some(element) = element else {
             let text = format!("replica set {set} of database {database} is not loaded here");

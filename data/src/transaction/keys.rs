@@ -267,7 +267,8 @@ fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<
     by_set.iter().map(|(set, places)| (*set, places.iter().map(|at| keys[*at].1.clone()).collect())).collect()
 }
 
-/// Puts the values of a batch into the order of the keys. The batch may have more sets, and more keys at the end of each.
+/// Puts the values of a batch into the order of the keys. The batch may have further sets, and further keys at the
+/// end of each set.
 fn in_key_order(
     keys: usize,
     by_set: KeysBySet,
