@@ -20,6 +20,7 @@
 #   make bench-tpcc     TPC-C beside PostgreSQL with two synchronous standbys               (ARGS="--distribute …")
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
+#   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
@@ -160,8 +161,8 @@ bench-instructions: build
 	@scripts/install-prerequisites bench
 	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb
-bench-forum bench-tpcc bench-catalog bench-jsonb: bench-%: build
+.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-round-trips
+bench-forum bench-tpcc bench-catalog bench-jsonb bench-round-trips: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: compare

@@ -75,7 +75,8 @@ impl Source for TransactionSource<'_> {
                 continue;
             }
             let ranges = positions.iter().map(|at| (self.placement, probes[*at].range.clone())).collect();
-            let found = self.transaction.scan_ranges(&RangeScan { ranges, reverse, rows_max, short: false }).await?;
+            let scan = RangeScan { ranges, reverse, rows_max, short: false, client: true };
+            let found = self.transaction.scan_ranges(&scan).await?;
             positions.into_iter().zip(found).for_each(|(at, rows)| results[at] = rows);
         }
         Ok(results)

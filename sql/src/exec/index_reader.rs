@@ -68,8 +68,7 @@ impl Entries {
     }
 
     async fn begin(&mut self, storage: &mut Reader<'_>) -> Result<(), Error> {
-        let most = if self.scan.client { self.step } else { 1 };
-        let count = self.spans.iter().take(most).take_while(|span| !span.single).count();
+        let count = self.spans.iter().take(self.step).take_while(|span| !span.single).count();
         self.step = (self.step * 4).min(KEYS_AT_ONCE);
         for Span { placement, range, .. } in self.spans.drain(..count) {
             self.begun.push_back((Vec::new(), RangeReader::new(Scan { placement, range, ..self.scan.clone() }, true)));

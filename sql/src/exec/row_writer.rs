@@ -344,7 +344,7 @@ impl RowWriter {
 
     /// Writes what was held back, so that a routine can see it.
     pub(super) async fn write_held(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        if !self.vacated.is_empty() {
+        if !self.vacated.is_empty() && !transaction.is_optimistic() {
             transaction.get(&std::mem::take(&mut self.vacated), ReadMode::Claim).await?;
         }
         for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
