@@ -2,13 +2,10 @@
 
 import asyncio
 import contextlib
-import subprocess
 import threading
-import time
 
-from servers import Server, free_ports, run
-
-START_SECONDS = 120
+from local_grid import LocalGrid
+from servers import free_ports
 
 
 class DelayProxies:
@@ -55,52 +52,15 @@ class DelayProxies:
             self.loop.call_soon_threadsafe(listener.close)
 
 
-class DelayedGrid(Server):
+class DelayedGrid(LocalGrid):
     """Clients connect directly, without a delay."""
 
-    name, user, database = "quorate", "quorate", "bench"
-
     def __init__(self, program: str, folder: str, first_port: int) -> None:
-        self.program, self.folder = program, folder
-        base = free_ports(9, first_port)
-        self.ports, self.peer_ports, self.proxy_ports = ([*range(base + at, base + at + 3)] for at in (0, 3, 6))
-        self.proxies = DelayProxies(dict(zip(self.proxy_ports, self.peer_ports)))
-        self.managers = ",".join(f"127.0.0.1:{port}" for port in self.proxy_ports)
-        self.instances: list[subprocess.Popen[bytes]] = []
-
-    def start(self, replica_sets: int) -> None:
-        for number, (sql, peer, proxy) in enumerate(zip(self.ports, self.peer_ports, self.proxy_ports), 1):
-            options = {
-                "host": f"host{number}",
-                "data": f"{self.folder}/{number}",
-                "roles": "data,management",
-                "sql-listen": f"127.0.0.1:{sql}",
-                "peer-listen": f"127.0.0.1:{peer}",
-                "peer-address": f"127.0.0.1:{proxy}",
-                "management-peers": self.managers,
-            }
-            command = [self.program, "start", "--exit-with-parent", "--single-host"]
-            command += [f"--{name}={value}" for name, value in options.items()]
-            with open(f"{self.folder}/{number}.log", "w", encoding="utf-8") as log:
-                self.instances.append(subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log))
-        self.roots = [instance.pid for instance in self.instances]
-        self.admin("gridCreate bench")
-        self.admin(f"dbCreate bench --replica-sets {replica_sets} -wait")
-        self.admin("dbOpen bench -wait")
-
-    def admin(self, line: str) -> str:
-        """Retries the command while the instances are starting."""
-        deadline = time.time() + START_SECONDS
-        while True:
-            try:
-                return str(run([f"{self.program}-admin", "--at", self.managers, *line.split()]))
-            except RuntimeError:
-                if time.time() > deadline:
-                    raise
-                time.sleep(0.2)
+        super().__init__(program, folder, first_port, instances=3)
+        base = free_ports(3, self.peer_ports[-1] + 1)
+        self.advertised_ports = [*range(base, base + 3)]
+        self.proxies = DelayProxies(dict(zip(self.advertised_ports, self.peer_ports)))
 
     def stop(self) -> None:
-        for instance in self.instances:
-            instance.kill()
-            instance.wait()
+        super().stop()
         self.proxies.close()

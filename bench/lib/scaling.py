@@ -16,6 +16,7 @@ from pathlib import Path
 
 import peers
 import servers
+from local_grid import LocalGrid
 from round_trips import PARENTS, load
 
 READ = "SELECT * FROM parent WHERE id = %(key)s"
@@ -62,13 +63,12 @@ def measure(arguments: argparse.Namespace, instances: int) -> dict[str, str]:
         tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=arguments.data) as folder,
         contextlib.ExitStack() as cleanup,
     ):
-        grid = servers.Quorate(arguments.quorate, f"{folder}/grid", instances, instances)
-        grid.first_port = arguments.base_port
+        grid = LocalGrid(arguments.quorate, folder, arguments.base_port, instances)
         cleanup.callback(grid.stop)
-        grid.start()
+        grid.start(replica_sets=instances)
         load(grid)
-        gateways = (peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{port}/demo"]) for port in grid.ports)
-        connections = [cleanup.enter_context(gateway.connect("read committed")) for gateway in gateways]
+        urls = (f"postgresql://{grid.user}@127.0.0.1:{port}/{grid.database}" for port in grid.ports)
+        connections = [cleanup.enter_context(peers.Peer(grid.name, [url]).connect("read committed")) for url in urls]
         serials = itertools.count()
 
         def transaction(statements: list[str]) -> None:

@@ -1,0 +1,68 @@
+"""A grid of any number of instances on this machine, each started by `quorate start`."""
+
+import re
+import subprocess
+import time
+
+from servers import Server, free_ports, run
+
+START_SECONDS = 120
+MANAGERS = 3
+
+
+class LocalGrid(Server):
+    """Instances listen on `peer_ports`, and reach each other at `advertised_ports`."""
+
+    name, user, database = "quorate", "quorate", "bench"
+
+    def __init__(self, program: str, folder: str, first_port: int, instances: int) -> None:
+        self.program, self.folder = program, folder
+        base = free_ports(2 * instances, first_port)
+        self.ports = [*range(base, base + instances)]
+        self.peer_ports = self.advertised_ports = [port + instances for port in self.ports]
+        self.instances: list[subprocess.Popen[bytes]] = []
+
+    @property
+    def managers(self) -> str:
+        return ",".join(f"127.0.0.1:{port}" for port in self.advertised_ports[:MANAGERS])
+
+    def start(self, replica_sets: int) -> None:
+        for number, (sql, peer, advertised) in enumerate(zip(self.ports, self.peer_ports, self.advertised_ports), 1):
+            options = {
+                "host": f"host{number}",
+                "data": f"{self.folder}/{number}",
+                "roles": "data,management" if number <= MANAGERS else "data",
+                "sql-listen": f"127.0.0.1:{sql}",
+                "peer-listen": f"127.0.0.1:{peer}",
+                "peer-address": f"127.0.0.1:{advertised}",
+                "management-peers": self.managers,
+            }
+            command = [self.program, "start", "--exit-with-parent", "--single-host"]
+            command += [f"--{name}={value}" for name, value in options.items()]
+            with open(f"{self.folder}/{number}.log", "w", encoding="utf-8") as log:
+                self.instances.append(subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log))
+        self.roots = [instance.pid for instance in self.instances]
+        self.admin("gridCreate bench")
+        deadline = time.time() + START_SECONDS
+        while len(set(re.findall(r"host\d+", self.admin("instanceList")))) < len(self.instances):
+            if time.time() > deadline:
+                raise RuntimeError("not all instances have joined")
+            time.sleep(0.2)
+        self.admin(f"dbCreate bench --replica-sets {replica_sets} -wait")
+        self.admin("dbOpen bench -wait")
+
+    def admin(self, line: str) -> str:
+        """Retries the command while the instances are starting."""
+        deadline = time.time() + START_SECONDS
+        while True:
+            try:
+                return str(run([f"{self.program}-admin", "--at", self.managers, *line.split()]))
+            except RuntimeError:
+                if time.time() > deadline:
+                    raise
+                time.sleep(0.2)
+
+    def stop(self) -> None:
+        for instance in self.instances:
+            instance.kill()
+            instance.wait()
