@@ -72,7 +72,15 @@ async fn insert_all(
 ) -> Result<u64, Error> {
     let source = InsertSource::Query(Box::new(query.clone()), (0..query.columns.len()).map(Expr::Column).collect());
     let target = context.binder().target(table.clone())?;
-    let plan = InsertPlan { target, source, reads_itself: false, upsert: None, checks: Vec::new(), returning: None };
+    let plan = InsertPlan {
+        target,
+        source,
+        reads_itself: false,
+        upsert: None,
+        leaf_upserts: Vec::new(),
+        checks: Vec::new(),
+        returning: None,
+    };
     Ok(insert(&plan, run, transaction, None).await?.count)
 }
 

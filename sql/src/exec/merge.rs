@@ -9,14 +9,13 @@ use std::collections::HashSet;
 use super::collected::Collected;
 use super::locking::{key_of_seen, lock_seen};
 use super::parts::is_self_modified;
-use super::source::Found;
 use super::write::{Changes, Written};
 use super::{Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::{Error, SqlState};
 use crate::plan::merge::{MergePlan, RowAction};
 use crate::plan::routine_call::Calls as _;
-use crate::storage::{Placement, RowLock, Transaction};
+use crate::storage::{RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// MERGE.
@@ -32,7 +31,7 @@ pub async fn merge(
     let table = &plan.target.table;
     let mut changes = Changes::new(plan.target.clone(), None, run).calling(plan);
     changes.checks = &plan.checks;
-    if plan.target.triggers.is_some() {
+    if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
     let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
@@ -99,7 +98,7 @@ async fn apply(
             let key = (action != RowAction::Insert).then(|| key_of(&row)).transpose()?;
             row.truncate(2 * width);
             let new = Some(row.split_off(width)).filter(|_| action != RowAction::Delete);
-            let old = key.map(|key| Placement::of_key(table, &key).map(|placement| Found { placement, key, row }));
+            let old = key.map(|key| changes.found(&plan.access, key, row));
             changes.make(old.transpose()?, new, Row::new(), transaction).await?;
         }
         yield_now().await;

@@ -9,6 +9,7 @@ mod expand;
 mod hash_join;
 mod materialize;
 mod nested_loop;
+mod partitions;
 mod row_table;
 mod sets;
 mod sorted;
@@ -44,6 +45,7 @@ pub(super) enum OperatorState {
     Subplans(subplans::State),
     Materialize(materialize::State),
     Append(sets::Append),
+    Partitions(partitions::State),
     SetOperation(sets::SetOperation),
     Recursive(sets::Recursive),
     /// The number of rows returned so far.
@@ -67,6 +69,7 @@ impl OperatorState {
             Operator::Subplans(plan) => OperatorState::Subplans(subplans::State::new(start(&plan.input)?, hint)),
             Operator::Materialize(_) => OperatorState::Materialize(materialize::State::Unstarted(hint)),
             Operator::Append(_) => OperatorState::Append(sets::Append::new(hint)),
+            Operator::Partitions(scan) => OperatorState::Partitions(partitions::State::new(scan, frame, hint)),
             Operator::SetOperation(plan) => OperatorState::SetOperation(sets::SetOperation::new(start(&plan.left)?)),
             Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?)),
             Operator::WorkTable(_) => OperatorState::WorkTable(0),
@@ -97,6 +100,7 @@ impl OperatorState {
             (State::Subplans(state), Plan::Subplans(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Materialize(state), Plan::Materialize(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Append(state), Plan::Append(plans)) => state.next(plans, frame, reader, demand).boxed(),
+            (State::Partitions(state), Plan::Partitions(scan)) => state.next(scan, frame, reader, demand).boxed(),
             (State::SetOperation(state), Plan::SetOperation(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Recursive(state), Plan::Recursive(plan)) => state.next(plan, frame, reader).boxed(),
             (State::WorkTable(given), Plan::WorkTable(table)) => {

@@ -257,8 +257,8 @@ impl TableReader {
                 "Historical rows are read-only and cannot be locked.",
             ));
         }
-        if !access.policies.is_empty() {
-            return Err(Error::internal("the policies of a table were not planned"));
+        if !access.policies.is_empty() || access.table.is_partitioned() {
+            return Err(Error::internal("the policies or partitions of a table were not planned"));
         }
         let is_whole = access.path.is_full_scan();
         let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };

@@ -9,6 +9,7 @@
 //! queued. The writer must hold no rows back when a trigger is called, because its statements have to see them.
 
 mod deferred;
+mod partitions;
 mod queue;
 pub(super) mod truncate;
 

@@ -6,17 +6,21 @@
 //! those writes. The statement's own reads are then isolated by its mark. The same holds for BEFORE triggers; see
 //! [`super::triggers`].
 
+mod partitions;
 mod row_checks;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partitions::Upserters;
+pub(super) use partitions::lock_in_partitions;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::collected::Collected;
 use super::integrity::Obligations;
 use super::locking::{key_of_seen, lock_seen};
+use super::partition_writer::PartitionWriter;
 use super::parts::is_self_modified;
 use super::profile::Part;
 use super::pushdown::condition;
@@ -25,7 +29,6 @@ use super::row_writer::{KeyCheck, RowWriter, complete};
 use super::select::keep;
 use super::source::{Found, KEYS_AT_ONCE, KEYS_MAX, TableReader, fetch, lock};
 use super::triggers::{Triggers, already_modified};
-use super::upsert::Upserter;
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
@@ -70,6 +73,10 @@ pub(super) struct Changes<'a> {
     triggers: Option<Box<Triggers>>,
     /// If the table has triggers and the statement has several parts: [`StatementEnd::changed_keys`].
     changed_keys: Option<HashSet<u128>>,
+    /// Takes the place of `writer` and `triggers` if the table is partitioned.
+    partitions: Option<Box<PartitionWriter>>,
+    /// The old row, while an update inserts it into another partition.
+    moved_row: Option<Row>,
 }
 
 impl<'a> Changes<'a> {
@@ -88,6 +95,8 @@ impl<'a> Changes<'a> {
             may_be_overtaken: false,
             triggers: None,
             changed_keys: None,
+            partitions: None,
+            moved_row: None,
         }
     }
 
@@ -99,7 +108,7 @@ impl<'a> Changes<'a> {
         self
     }
 
-    /// Begins the changes of a table that has triggers, and fires those before the statement.
+    /// Begins the changes of a table that has triggers or partitions, and fires the triggers before the statement.
     pub(super) async fn begin_triggers(
         &mut self,
         target: &Arc<Target>,
@@ -107,12 +116,21 @@ impl<'a> Changes<'a> {
         transaction: &mut dyn Transaction,
         end: Option<&mut StatementEnd>,
     ) -> Result<(), Error> {
-        self.triggers = Triggers::of(target, &events, &self.run.context);
+        let check = if self.run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
+        self.partitions = PartitionWriter::of(target, &events, check, self.run);
+        self.triggers = Triggers::of(target, &events, &self.run.context).filter(|_| self.partitions.is_none());
         if let Some(end) = end {
             self.changed_keys = (self.run.plan.effects.writers > 1).then(|| std::mem::take(&mut end.changed_keys));
             if let Some(triggers) = &mut self.triggers {
                 triggers.queue = std::mem::take(&mut end.queue);
+            } else if let Some(partitions) = &mut self.partitions {
+                partitions.queue = std::mem::take(&mut end.queue);
             }
+        }
+        if let Some(partitions) = &mut self.partitions {
+            self.has_effects |= partitions.runs_between_rows;
+            self.may_be_overtaken |= self.has_effects || partitions.fires_early;
+            return partitions.begin(self.run, transaction).await;
         }
         let Some(triggers) = &mut self.triggers else { return Ok(()) };
         self.has_effects |= triggers.run_between_rows();
@@ -150,7 +168,8 @@ impl<'a> Changes<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         if target.calls_routines {
-            Box::pin(self.writer.complete(row, &self.run.context, transaction)).await
+            let run = self.run;
+            Box::pin(self.writer().complete(row, &run.context, transaction)).await
         } else {
             complete(target, &self.run.scope(), row)
         }
@@ -167,7 +186,7 @@ impl<'a> Changes<'a> {
             return Ok(());
         }
         let error = already_modified(if is_update { "updated" } else { "deleted" });
-        Err(match self.triggers {
+        Err(match self.row_triggers() {
             Some(_) => error,
             None => error.with_hint("Change the row either in the statement or in the function that it calls."),
         })
@@ -177,6 +196,15 @@ impl<'a> Changes<'a> {
         Ok(self.may_be_overtaken
             && is_self_modified(transaction, key)?
             && !self.changed_keys.as_ref().is_some_and(|keys| keys.contains(&xxh3_128(key))))
+    }
+
+    /// Records that the statement changes a stored row. Errors as [`Changes::refuse_modified`].
+    fn note_change(&mut self, key: &Bytes, is_update: bool, transaction: &dyn Transaction) -> Result<(), Error> {
+        self.refuse_modified(key, is_update, transaction)?;
+        if let Some(keys) = &mut self.changed_keys {
+            keys.insert(xxh3_128(key));
+        }
+        Ok(())
     }
 
     /// Whether there is a RETURNING clause.
@@ -192,6 +220,9 @@ impl<'a> Changes<'a> {
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
+        if self.partitions.is_some() {
+            return Box::pin(self.make_in_partition(old, new, beside, transaction)).await;
+        }
         if self.triggers.is_some() && !Box::pin(self.before_row(old.as_ref(), new.as_mut(), transaction)).await? {
             return Ok(());
         }
@@ -208,7 +239,7 @@ impl<'a> Changes<'a> {
         new: Option<&mut Row>,
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
-        let Some(triggers) = &self.triggers else { return Ok(true) };
+        let Some(triggers) = self.row_triggers() else { return Ok(true) };
         if let Some(old) = old.filter(|_| !triggers.are_of_view()) {
             self.refuse_modified(&old.key, true, transaction)?;
         }
@@ -217,31 +248,32 @@ impl<'a> Changes<'a> {
 
     /// Whether the table has triggers that can fire.
     pub(super) fn has_triggers(&self) -> bool {
-        self.triggers.is_some()
+        self.row_triggers().is_some()
     }
 
     /// As [`Changes::make`], after [`Changes::before_row`] and [`Changes::check_policies`].
     pub(super) async fn write(
         &mut self,
-        old: Option<Found>,
+        mut old: Option<Found>,
         mut new: Option<Row>,
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
+        let run = self.run;
         if !self.triggers.as_ref().is_some_and(|triggers| triggers.are_of_view()) {
             if let Some(old) = &old {
-                self.refuse_modified(&old.key, new.is_some(), transaction)?;
-                if let Some(keys) = &mut self.changed_keys {
-                    keys.insert(xxh3_128(&old.key));
-                }
+                self.note_change(&old.key, new.is_some(), transaction)?;
             }
-            self.writer.change(old.as_ref(), new.as_deref_mut(), &self.run.context, transaction).await?;
+            self.writer().change(old.as_ref(), new.as_deref_mut(), &run.context, transaction).await?;
         } else if let Some(new) = &mut new {
             // The columns of a view may be of domains.
             Box::pin(self.writer.complete(new, &self.run.context, transaction)).await?;
         }
         if self.has_effects {
-            Box::pin(self.writer.write_held(transaction)).await?;
+            Box::pin(self.writer().write_held(transaction)).await?;
+        }
+        if self.partitions.is_some() {
+            Box::pin(self.leave_partition(old.as_mut().map(|old| &mut old.row), new.as_mut(), transaction)).await?;
         }
         if let Some(triggers) = &mut self.triggers {
             let old = old.as_ref().map(|old| &old.row[..]);
@@ -258,14 +290,14 @@ impl<'a> Changes<'a> {
             self.held += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
             self.written.rows.push(output);
         }
-        self.run.check_memory(self.held + self.writer.held())
+        run.check_memory(self.held + self.writer().held())
     }
 
     /// Inserts whole rows.
     async fn insert(
         &mut self,
         rows: Vec<Row>,
-        upserter: &mut Option<Box<Upserter<'_>>>,
+        upserter: &mut Option<Box<Upserters<'_>>>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         if let Some(upserter) = upserter {
@@ -282,7 +314,7 @@ impl<'a> Changes<'a> {
         &mut self,
         whole: &[Expr],
         rows: &[Row],
-        upserter: &mut Option<Box<Upserter<'_>>>,
+        upserter: &mut Option<Box<Upserters<'_>>>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let mut filled = Vec::with_capacity(rows.len());
@@ -299,7 +331,8 @@ impl<'a> Changes<'a> {
         end: Option<&mut StatementEnd>,
     ) -> Result<Written, Error> {
         let changed = self.writer.finish_part(&self.run.context, transaction).await?;
-        if !changed.1.is_empty() || self.triggers.is_some() || self.changed_keys.is_some() {
+        if !changed.1.is_empty() || self.triggers.is_some() || self.changed_keys.is_some() || self.partitions.is_some()
+        {
             Box::pin(self.hand_over(changed, transaction, end)).await?;
         }
         Ok(std::mem::take(&mut self.written))
@@ -311,15 +344,19 @@ impl<'a> Changes<'a> {
         transaction: &mut dyn Transaction,
         end: Option<&mut StatementEnd>,
     ) -> Result<(), Error> {
-        let Some(end) = end else {
-            let mut end = StatementEnd::default();
-            end.add_part(changed, self.triggers.take(), self.run, transaction).await?;
-            return end.finish(self.run, transaction).await;
-        };
+        let mut own = None;
+        let end = end.unwrap_or_else(|| own.insert(StatementEnd::default()));
         if let Some(keys) = self.changed_keys.take() {
             end.changed_keys = keys;
         }
-        end.add_part(changed, self.triggers.take(), self.run, transaction).await
+        match self.partitions.take() {
+            Some(partitions) => Box::pin(partitions.finish(end, self.run, transaction)).await?,
+            None => end.add_part(changed, self.triggers.take(), self.run, transaction).await?,
+        }
+        match own {
+            Some(end) => end.finish(self.run, transaction).await,
+            None => Ok(()),
+        }
     }
 }
 
@@ -335,10 +372,10 @@ pub async fn insert(
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
-    if plan.target.triggers.is_some() {
+    if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
-    let mut upserter = plan.upsert.as_ref().map(|upsert| Box::new(Upserter::new(upsert, &plan.target)));
+    let mut upserter = Upserters::of(plan);
     // An upsert asks for many keys at once; else no more than one whole row is held.
     let at_once = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
     match &plan.source {
@@ -385,7 +422,7 @@ pub async fn insert(
 /// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
 fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
-        Source::Table(access) => access.table.id == table,
+        Source::Table(access) => access.table.id == table || access.table.parent.is_some(),
         Source::Subquery(inner, _) => goes_on_reading(inner, table),
         // Which of its leaves are still read then, only the engine knows.
         Source::Relational(_) | Source::Operator(_) | Source::Locked(_) => true,
@@ -405,7 +442,7 @@ pub async fn change(
 ) -> Result<Written, Error> {
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
-    if plan.target.triggers.is_some() {
+    if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
     match &plan.found_by {
@@ -632,7 +669,7 @@ async fn change_collected(
             let key = key_of(&row)?;
             let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
-            let old = Found { placement: Placement::of_key(table, &key)?, key, row };
+            let old = changes.found(&plan.access, key, row)?;
             changes.make(Some(old), new, beside, transaction).await?;
         }
     }

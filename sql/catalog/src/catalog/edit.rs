@@ -1,5 +1,7 @@
 //! Changes of one table's definition, with PostgreSQL's errors.
 
+use std::sync::Arc;
+
 use super::{Column, Distribution, MAX_COLUMNS, PrimaryKey, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -36,6 +38,8 @@ impl Table {
             forces_row_security: false,
             disabled_foreign_keys: Vec::new(),
             uses: Vec::new(),
+            partitioning: None,
+            parent: None,
         }
     }
 
@@ -50,7 +54,11 @@ impl Table {
         });
         let defaults = self.columns.iter_mut().filter_map(|column| column.default.as_mut());
         let conditions = self.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut());
-        defaults.chain(self.checks.iter_mut().map(|check| &mut check.expression)).chain(of_indexes).chain(conditions)
+        let partition_keys = self.partitioning.iter_mut().flat_map(|it| &mut Arc::make_mut(it).keys);
+        let of_key = partition_keys
+            .filter_map(|key| if let Indexed::Expression(text) = &mut key.source { Some(text) } else { None });
+        let checks = self.checks.iter_mut().map(|check| &mut check.expression);
+        defaults.chain(checks).chain(of_indexes).chain(conditions).chain(of_key)
     }
 
     /// The positions of the columns of DISTRIBUTE BY HASH; 42P16 unless they are part of the primary key.

@@ -2,7 +2,9 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::ddl::{AlterOperation, Change, ColumnChange, Generated, RelationKind, SequenceOptions, TypeChange};
+use super::ddl::{
+    AlterOperation, Change, ColumnChange, Generated, PartitionAction, RelationKind, SequenceOptions, TypeChange,
+};
 use super::privileges::Owned;
 use super::type_references::type_or_reference;
 use super::{Reader, Stop};
@@ -18,7 +20,7 @@ impl Reader<'_> {
     /// What follows ALTER and the kind.
     pub(super) fn alter(&mut self, kind: RelationKind) -> Result<Change, Stop> {
         let if_exists = self.words(&["IF", "EXISTS"]);
-        self.word("ONLY");
+        let only = self.word("ONLY");
         let name = self.table_name()?;
         if self.words(&["RENAME", "TO"]) {
             return Ok(Change::Rename { name, if_exists, to: self.table_name()?.name });
@@ -36,9 +38,21 @@ impl Reader<'_> {
                 operations: vec![AlterOperation::Ignored { column: None }],
             });
         }
+        let action = match kind {
+            RelationKind::Table => self.partition_action()?,
+            RelationKind::Index if self.words(&["ATTACH", "PARTITION"]) => {
+                Some(PartitionAction::AttachIndex(self.table_name()?))
+            }
+            _ => None,
+        };
+        if let Some(action) = action {
+            return Ok(Change::AlterTable { name, if_exists, operations: vec![AlterOperation::Partition(action)] });
+        }
         match kind {
             RelationKind::Table | RelationKind::View | RelationKind::MaterializedView => {
-                Ok(Change::AlterTable { name, if_exists, operations: self.list(Self::alter_operation)? })
+                let mut operations = Vec::from_iter(only.then_some(AlterOperation::Partition(PartitionAction::Only)));
+                operations.extend(self.list(Self::alter_operation)?);
+                Ok(Change::AlterTable { name, if_exists, operations })
             }
             RelationKind::Index => self.refuse_action("ALTER INDEX"),
             RelationKind::Sequence if self.at_end() || self.sees("SET") => self.refuse_action("ALTER SEQUENCE"),

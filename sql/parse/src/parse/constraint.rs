@@ -17,12 +17,23 @@ impl Reader<'_> {
         let position = self.position();
         let name = self.identifier()?;
         let written = self.parser.parse_data_type()?;
-        let (ty, mut filling) = match written.to_string().to_lowercase().trim_matches('"') {
+        let (ty, filling) = match written.to_string().to_lowercase().trim_matches('"') {
             "smallserial" | "serial2" => (Type::Int16, Some(Filling::Serial)),
             "serial" | "serial4" => (Type::Int32, Some(Filling::Serial)),
             "bigserial" | "serial8" => (Type::Int64, Some(Filling::Serial)),
             _ => (type_or_reference(&written).map_err(|error| error.located(position))?, None),
         };
+        self.column_options((name, position), ty, filling, constraints)
+    }
+
+    /// The rest of a column definition after its name and type.
+    pub(super) fn column_options(
+        &mut self,
+        (name, position): (String, Option<u32>),
+        ty: Type,
+        mut filling: Option<Filling>,
+        constraints: &mut Vec<ConstraintDefinition>,
+    ) -> Result<ColumnDefinition, Stop> {
         let (mut not_null, mut collation) = (false, None);
         loop {
             let constraint = self.constraint_name()?;

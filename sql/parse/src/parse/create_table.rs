@@ -10,12 +10,6 @@ use super::ddl::{
 use super::{Reader, Statement, Stop, TableName, is_word};
 use crate::error::{Error, SqlState};
 
-/// Clauses of CREATE TABLE by their first word, with the feature's name and a hint.
-const REFUSED: &[(&str, &str, &str)] = &[
-    ("INHERITS", "INHERITS", "List the columns explicitly, or use LIKE."),
-    ("PARTITION", "PARTITION BY", "Use DISTRIBUTE BY HASH to partition rows across replica sets."),
-];
-
 const LIKE_OPTIONS: [(&str, LikeOption); 6] = [
     ("COMMENTS", LikeOption::Comments),
     ("CONSTRAINTS", LikeOption::Constraints),
@@ -57,6 +51,8 @@ impl CreateTable {
             columns,
             constraints,
             distribute_by: None,
+            partition_by: None,
+            partition_of: None,
             likes,
             on_commit: None,
             query: None,
@@ -105,7 +101,10 @@ impl Reader<'_> {
         let tag = if self.has_query() {
             self.table_query(&mut create).map(|()| "CREATE TABLE AS")?
         } else {
-            self.table_elements(&mut create)?;
+            create.partition_of = self.partition_of(&mut create.constraints)?.map(Box::new);
+            if create.partition_of.is_none() {
+                self.table_elements(&mut create)?;
+            }
             self.table_options(&mut create).map(|()| "CREATE TABLE")?
         };
         Ok(Some((tag, Change::CreateTable(create))))
@@ -124,6 +123,9 @@ impl Reader<'_> {
     fn table_query(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
         let column_names = if self.sees_parenthesis() { self.names_in_parentheses()? } else { Vec::new() };
         self.table_options(create)?;
+        if create.partition_by.is_some() {
+            return Err(Error::syntax("CREATE TABLE AS cannot have PARTITION BY").into());
+        }
         self.expect_word("AS")?;
         if self.sees("EXECUTE") {
             return Err(Error::unsupported("CREATE TABLE AS EXECUTE", "Write the query itself after AS.").into());
@@ -204,6 +206,7 @@ impl Reader<'_> {
     fn table_options(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
         create.distribute_by = self.distribution()?;
         self.refuse_table_clause()?;
+        create.partition_by = self.partition_by()?;
         self.access_method(&["USING"])?;
         if !self.words(&["WITHOUT", "OIDS"]) {
             self.storage_parameters()?;
@@ -225,8 +228,10 @@ impl Reader<'_> {
     }
 
     fn refuse_table_clause(&self) -> Result<(), Error> {
-        let refused = REFUSED.iter().find(|(word, ..)| self.sees(word));
-        refused.map_or(Ok(()), |(_, feature, hint)| Err(Error::unsupported(feature, *hint)))
+        if self.sees("INHERITS") {
+            return Err(Error::unsupported("INHERITS", "Use PARTITION OF or LIKE, or list the columns explicitly."));
+        }
+        Ok(())
     }
 
     pub(super) fn distribution(&mut self) -> Result<Option<DistributeBy>, Stop> {

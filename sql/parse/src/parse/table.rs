@@ -78,10 +78,11 @@ impl Reader<'_> {
 
     fn truncate(&mut self) -> Result<Change, Stop> {
         self.word("TABLE");
-        self.word("ONLY");
-        let names = self.list(Self::table_name)?;
+        let named = self.list(|reader| Ok((reader.word("ONLY"), reader.table_name()?)))?;
+        let only = (0..named.len()).filter(|at| named[*at].0).collect();
+        let names = named.into_iter().map(|(_, name)| name).collect();
         let restart_identity = !self.words(&["CONTINUE", "IDENTITY"]) && self.words(&["RESTART", "IDENTITY"]);
-        Ok(Change::Truncate { names, restart_identity, cascade: self.cascade() })
+        Ok(Change::Truncate { names, only, restart_identity, cascade: self.cascade() })
     }
 
     /// `[CASCADE | RESTRICT]`

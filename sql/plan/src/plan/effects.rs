@@ -114,6 +114,7 @@ fn add_implied_calls(body: &Body, catalog: &Catalog, called: &mut Vec<RoutineVol
     let Some(target) = body.target() else { return };
     let only_inserts = matches!(body, Body::CopyIn(_)) || matches!(body, Body::Insert(it) if it.upsert.is_none());
     let mut changed: Vec<&Table> = vec![target];
+    changed.extend(catalog.descendants_of(target).into_iter().map(|partition| &**partition));
     let mut next = 0;
     while let Some(table) = changed.get(next).copied() {
         next += 1;

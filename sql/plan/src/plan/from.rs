@@ -65,7 +65,10 @@ impl Binder<'_> {
                 let own = alias.as_ref().map_or_else(|| name.name.clone(), |alias| fold(&alias.name));
                 let locked = self.outer.last().map_or(&[][..], |level| &level.locked);
                 let is_locked = locked.iter().any(|of| of.as_ref().is_none_or(|of| *of == own));
-                let (source, relation) = self.named_source(&name, alias.as_ref(), is_locked)?;
+                let (mut source, relation) = self.named_source(&name, alias.as_ref(), is_locked)?;
+                if let Source::Table(access) = &mut source {
+                    access.table = super::partitions::as_named(access.table.clone(), factor);
+                }
                 Ok((source, relation, false))
             }
             TableFactor::Table {
@@ -214,8 +217,9 @@ impl Binder<'_> {
     /// 42P01, 42703.
     pub fn copy_table(&mut self, name: &TableName, columns: &[(String, Option<u32>)]) -> Result<SelectPlan, Error> {
         let table = self.table(name)?;
-        if table.view.is_some() {
-            let message = format!("cannot copy from {} \"{}\"", table.kind().word(), table.name);
+        if table.view.is_some() || table.is_partitioned() {
+            let kind = if table.is_partitioned() { "partitioned table" } else { table.kind().word() };
+            let message = format!("cannot copy from {kind} \"{}\"", table.name);
             return Err(
                 Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Try the COPY (SELECT ...) TO variant.")
             );

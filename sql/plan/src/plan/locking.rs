@@ -39,7 +39,7 @@ pub struct LockedTable {
     pub access: Access,
     /// How they are locked.
     pub lock: RowLock,
-    /// The place of their first column. If the table has no primary key, the row's key follows the last one.
+    /// The place of their first column. If the table's columns do not determine it, the row's key follows the last one.
     pub place: usize,
 }
 
@@ -137,7 +137,7 @@ impl Binder<'_> {
                 output.exprs.push(Expr::Column(self.level.hidden_place(*relation, position, None)));
                 output.types.push(column.ty.clone());
             }
-            if read.table.primary_key.is_none() {
+            if read.table.needs_row_key() {
                 output.exprs.push(Expr::Column(self.level.key_place(*relation)));
                 output.types.push(Type::Bytea);
             }

@@ -31,7 +31,7 @@ pub struct MergePlan {
     /// Reads whole rows of it by their keys.
     pub access: Access,
     /// Its columns are the whole old row, the whole new row, the index of the WHEN clause that applies or NULL, and
-    /// last the old row's key if the table has no primary key.
+    /// last the old row's key if [`Table::needs_row_key`].
     pub rows: SelectPlan,
     /// By WHEN clause.
     pub actions: Vec<RowAction>,
@@ -90,7 +90,7 @@ impl Binder<'_> {
         if let Source::Table(access) = &mut sources[0] {
             access.policies = filter;
         }
-        let key = table.primary_key.is_none().then(|| self.level.key_place(0));
+        let key = table.needs_row_key().then(|| self.level.key_place(0));
         let witness = key.unwrap_or_else(|| table.key_columns()[0]);
         let kind = if clauses.iter().all(|clause| clause.matched) { JoinKind::Inner } else { JoinKind::Left };
         let left = Box::new(source.ok_or_else(|| Error::internal("MERGE has no source"))?);
@@ -133,7 +133,7 @@ impl Binder<'_> {
         let columns = output.iter().map(|(_, ty)| Column::plain("?column?", ty.clone())).collect();
         Ok(MergePlan {
             access: Access::whole_rows(table.clone()),
-            target: self.target(table)?,
+            target: self.routed_target(table)?,
             rows: SelectPlan::of_node(Node::Project { input, output }, columns),
             actions,
             checks,

@@ -4,10 +4,14 @@
 //! and limit its rows. Only the optimizer creates operators. A correlated plan reads the values of the outer row as
 //! [`Expr::Argument`]; argument numbers are unique within a statement.
 
+use std::sync::Arc;
+
 use super::expression::Expr;
 use super::level::WindowCall;
+use super::partitions::pruning::Pruning;
 use super::relational::Node;
-use super::select::SelectPlan;
+use super::select::{SelectPlan, SortKey};
+use crate::catalog::Table;
 use crate::functions::BinaryFn;
 
 /// An operator with its inputs.
@@ -19,6 +23,7 @@ pub enum Operator {
     Materialize(Materialize),
     /// The rows of each plan in turn.
     Append(Vec<SelectPlan>),
+    Partitions(PartitionScan),
     SetOperation(SetOperation),
     Recursive(Recursive),
     /// The rows that a [`Recursive`] or [`Segments`] around it has put into this argument.
@@ -153,6 +158,20 @@ pub struct Materialize {
     pub direct: Option<SelectPlan>,
 }
 
+/// The rows of several leaves of a partitioned table.
+#[derive(Clone, Debug)]
+pub struct PartitionScan {
+    pub table: Arc<Table>,
+    /// At least two.
+    pub plans: Vec<SelectPlan>,
+    /// For each plan, the index of its leaf in the partition tree. Sorted.
+    pub leaves: Vec<usize>,
+    /// Chooses among the leaves when the scan starts.
+    pub pruning: Arc<Pruning>,
+    /// The order in which each plan returns its rows, and by which they are merged. Empty if they are appended.
+    pub order: Vec<SortKey>,
+}
+
 /// INTERSECT or EXCEPT.
 #[derive(Clone, Debug)]
 pub struct SetOperation {
@@ -226,7 +245,7 @@ impl Operator {
         match self {
             Operator::NestedLoop(join) => vec![&join.outer, &join.inner.plan],
             Operator::HashJoin(join) => vec![&join.outer, &join.inner],
-            Operator::Append(plans) => plans.iter().collect(),
+            Operator::Append(plans) | Operator::Partitions(PartitionScan { plans, .. }) => plans.iter().collect(),
             Operator::SetOperation(operation) => vec![&operation.left, &operation.right],
             Operator::Recursive(recursive) => vec![&recursive.first, &recursive.step],
             Operator::Segments(segments) => vec![&segments.input, &segments.body],

@@ -14,12 +14,15 @@ mod join_graph;
 mod join_order;
 mod logical;
 mod lower;
+mod partitions;
 mod physical;
 mod policies;
 mod rewrite;
 mod search;
 mod subplans;
 mod system_tables;
+
+use std::collections::HashSet;
 
 use logical::{ColumnInfo, LogicalSubquery};
 use search::Need;
@@ -73,12 +76,23 @@ pub(super) struct Optimizer<'b, 'a> {
     effort: usize,
     /// The setting, once a query has depended on it.
     pub(super) executor: Option<Executor>,
+    /// The ids of the leaf partitions that a scan was planned for.
+    pub(super) scanned_partitions: HashSet<u32>,
 }
 
 impl<'b, 'a> Optimizer<'b, 'a> {
     pub(super) fn new(binder: &'b mut Binder<'a>) -> Optimizer<'b, 'a> {
         let (columns, subqueries, arguments) = (Vec::new(), Vec::new(), Vec::new());
-        Optimizer { binder, columns, subqueries, arguments, last_id: 0, effort: 0, executor: None }
+        Optimizer {
+            binder,
+            columns,
+            subqueries,
+            arguments,
+            last_id: 0,
+            effort: 0,
+            executor: None,
+            scanned_partitions: HashSet::new(),
+        }
     }
 
     /// Replaces every bound query of a statement with its physical plan.
@@ -118,6 +132,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                 if let Some(upsert) = &mut insert.upsert {
                     let is_one_row = matches!(&insert.source, InsertSource::Rows(rows) if rows.count() == 1);
                     self.upsert(upsert, &insert.target.table, is_one_row)?;
+                    insert.leaf_upserts.iter_mut().for_each(|leaf| leaf.computed.clone_from(&upsert.computed));
                 }
                 match &mut insert.source {
                     InsertSource::Query(plan, _) => self.query(plan, None),
@@ -222,6 +237,7 @@ fn is_simple(plan: &SelectPlan) -> bool {
     match &plan.source {
         Source::Subquery(..) | Source::Relational(_) => false,
         Source::Locked(_) | Source::Operator(_) => true,
+        Source::Table(access) if access.table.is_partitioned() => false,
         Source::Table(access) if access.lock.is_some() => true,
         // The columns that policies add would move the row's key.
         Source::Table(access)

@@ -276,6 +276,7 @@ impl Binder<'_> {
         });
         let relational = sources.len() > 1
             || self.level.uses_key()
+            || (!locks.is_empty() && matches!(&sources[..], [Source::Table(it)] if it.table.is_partitioned()))
             || matches!(sources.first(), Some(Source::Relational(_)))
             || !windows.is_empty()
             || !sets.is_empty()

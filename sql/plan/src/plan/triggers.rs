@@ -67,7 +67,7 @@ impl Binder<'_> {
 
     /// Records the positions of the columns that a SET clause names.
     pub(super) fn note_assigned(&self, table: &Table, columns: &[usize]) {
-        if !table.triggers.is_empty() {
+        if !table.triggers.is_empty() || table.is_partitioned() {
             self.assigned_columns.borrow_mut().extend(columns);
         }
     }

@@ -30,6 +30,14 @@ pub struct Upsert {
     pub computed: Vec<super::operator::Computed>,
 }
 
+pub(super) fn refuse_deferrable(arbiters: &[BoundIndex]) -> Result<(), Error> {
+    if arbiters.iter().any(|arbiter| arbiter.index.timing != Timing::NotDeferrable) {
+        let message = "ON CONFLICT does not support deferrable unique constraints as arbiters";
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    Ok(())
+}
+
 impl Binder<'_> {
     pub(super) fn upsert(
         &mut self,
@@ -38,7 +46,9 @@ impl Binder<'_> {
         conflict: &ast::OnConflict,
         inferred: Option<&IndexDefinition>,
     ) -> Result<Upsert, Error> {
-        let unique = table.visible_indexes().filter(|index| index.unique && !index.building);
+        let unique = table
+            .visible_indexes()
+            .filter(|index| index.unique && !index.building && self.catalog.is_index_complete(table, index.id));
         let mut arbiters = unique.map(|index| self.bound_index(table, &index)).collect::<Result<Vec<_>, _>>()?;
         // Whether a row conflicts reveals the values in the columns of the conflict target.
         let target_columns = Named::default();
@@ -65,10 +75,7 @@ impl Binder<'_> {
             let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
-        if arbiters.iter().any(|arbiter| arbiter.index.timing != Timing::NotDeferrable) {
-            let message = "ON CONFLICT does not support deferrable unique constraints as arbiters";
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
+        refuse_deferrable(&arbiters)?;
         let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
             return Ok(Upsert { arbiters, new_row: None, filter: None, computed: Vec::new() });
         };

@@ -55,6 +55,8 @@ pub struct InsertPlan {
     pub reads_itself: bool,
     /// ON CONFLICT.
     pub upsert: Option<Upsert>,
+    /// The same for each leaf, if the table is partitioned.
+    pub leaf_upserts: Vec<Upsert>,
     /// The conditions for each new row, whether it is inserted or updated.
     pub checks: Vec<RowCheck>,
     /// RETURNING.
@@ -82,7 +84,7 @@ pub struct ChangePlan {
     /// UPDATE: the whole new row over the old one. `None` for DELETE.
     pub new_row: Option<Vec<Expr>>,
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the whole old row, then for UPDATE
-    /// the whole new one, then the other columns of RETURNING, and last the row's key if the table has no primary key.
+    /// the whole new one, then the other columns of RETURNING, and last the row's key if [`Table::needs_row_key`].
     /// The rows are locked when all are found.
     pub found_by: Option<Box<SelectPlan>>,
     /// The scan that finds which rows to lock, where neither keys nor a query name them, or an index names too many.
@@ -188,7 +190,7 @@ impl Binder<'_> {
                     .map_err(|error| excess.filter(|_| error.message == too_many_values().message).unwrap_or(error))?
             }
         };
-        let reads_itself = self.reads(&table);
+        let reads_itself = self.reads_rows_of(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
         let first_need = self.needs.len();
         let mut upsert = match &insert.on {
@@ -213,7 +215,11 @@ impl Binder<'_> {
         self.returned_xmax = None;
         let mut checks = self.insert_policies(&table, upsert.as_mut(), first_need)?;
         checks.extend(self.view_checks(&table)?);
-        Ok(InsertPlan { target: self.target(table)?, source, reads_itself, upsert, checks, returning })
+        let target = self.routed_target(table)?;
+        let is_for_any = arbiter.is_none()
+            && matches!(&insert.on, Some(ast::OnInsert::OnConflict(it)) if it.conflict_target.is_none());
+        let leaf_upserts = upsert.as_ref().map_or(Ok(Vec::new()), |it| self.leaf_upserts(&target, it, is_for_any))?;
+        Ok(InsertPlan { target, source, reads_itself, upsert, leaf_upserts, checks, returning })
     }
 
     /// What INSERT puts into a column for which it has a `value`.
@@ -397,7 +403,7 @@ impl Binder<'_> {
             "DELETE" => Some(TriggerEvent::Delete),
             _ => None,
         };
-        let table = self.written_table(name, event)?;
+        let table = super::partitions::as_named(self.written_table(name, event)?, &target.relation);
         let relation = self.reading(&table, alias.as_ref().map(|alias| fold(&alias.name)), On::OnlyColumns);
         Ok((table, relation))
     }
@@ -503,7 +509,7 @@ impl Binder<'_> {
         checks: Vec<RowCheck>,
     ) -> Result<ChangePlan, Error> {
         let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
-        let key = (table.primary_key.is_none() && table.has_storage()).then(|| self.level.key_place(0));
+        let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_place(0));
         let mut filter = conjuncts(filter);
         filter.iter_mut().for_each(|condition| self.as_join(condition));
         let (node, layout) = self.join_tree(others.sources, others.tree, filter)?;
@@ -544,7 +550,7 @@ impl Binder<'_> {
         let found_by = Some(Box::new(rows));
         Ok(ChangePlan {
             checks,
-            target: self.target(table)?,
+            target: self.routed_target(table)?,
             access,
             filter: None,
             new_row: is_update.then_some(whole),
@@ -585,6 +591,7 @@ impl Binder<'_> {
         if others.sources.len() > 1
             || self.level.uses_key()
             || !table.has_storage()
+            || table.is_partitioned()
             || policies.iter().chain(&filter).chain(new_row.iter().flatten()).any(of_rows)
             || returning.iter().flat_map(|it| &it.output).any(of_rows)
         {
@@ -602,7 +609,7 @@ impl Binder<'_> {
         let search = Search::of(&access, &filter);
         Ok(ChangePlan {
             checks,
-            target: self.target(table)?,
+            target: self.routed_target(table)?,
             access,
             filter,
             new_row,
@@ -632,7 +639,7 @@ impl Binder<'_> {
         self.need_columns(&table, Privileges::INSERT, &columns);
         self.refuse_copy_with_policies(&table)?;
         let defaults = self.defaults(&table, &columns)?;
-        Ok(CopyInPlan { target: self.target(table)?, columns, defaults, options: options.clone() })
+        Ok(CopyInPlan { target: self.routed_target(table)?, columns, defaults, options: options.clone() })
     }
 }
 

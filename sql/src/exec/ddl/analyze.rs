@@ -18,6 +18,7 @@ impl Editor<'_> {
             let table = self.table(self.find_table_or_view(name)?);
             columns.iter().try_for_each(|column| table.find_column(column).map(drop))?;
             named.push(table.id);
+            named.extend(self.context.catalog.descendants_of(&table).iter().map(|partition| partition.id));
         }
         if self.context.read_only {
             self.notice("00000", "ANALYZE does not store statistics in a read-only transaction".to_owned());

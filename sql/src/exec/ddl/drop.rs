@@ -12,7 +12,7 @@ use crate::functions::{routine_signature, user_type_name};
 use crate::parse::ddl::RelationKind;
 use crate::parse::{TableName, stored};
 
-fn required(dropped: &str, by: &str) -> Error {
+pub(super) fn required(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))
         .with_hint(format!("You can drop {by} instead."))
 }
@@ -250,7 +250,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn drop_index(&mut self, table: u32, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
+    pub(super) fn drop_index(&mut self, table: u32, id: u32, dropped: &str, cascade: bool) -> Result<(), Error> {
         // Users and the dependency graph know an anchor as the index of the primary key.
         let is_anchor = self.table(table).index(id).is_some_and(|index| index.role == Role::Anchor);
         self.drop_dependents_of_index(table, if is_anchor { oids::index(table) } else { id }, dropped, cascade)?;
@@ -309,6 +309,7 @@ impl Editor<'_> {
     }
 
     async fn drop_one_column(&mut self, id: u32, name: &str, cascade: bool) -> Result<(), Error> {
+        self.refuse_key_column(id, name, "drop")?;
         let table = self.table(id);
         let position = table.find_column(name)?;
         let column = table.columns[position].id;

@@ -6,7 +6,9 @@
 use super::Editor;
 use crate::error::Error;
 use crate::parse::TableName;
-use crate::parse::ddl::{Change, CommentTarget, RoutineName, RoutineStatement, TypeName, TypeStatement};
+use crate::parse::ddl::{
+    AlterOperation, Change, CommentTarget, PartitionAction, RoutineName, RoutineStatement, TypeName, TypeStatement,
+};
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::storage::locked_catalog;
 
@@ -39,8 +41,19 @@ impl Editor<'_> {
             }
             Change::Routine(RoutineStatement::Drop { names, .. })
             | Change::Grant(Grant { on: Objects::Routines(names), .. }) => names.iter().filter_map(routine).collect(),
+            Change::CreateTable(create) => {
+                Vec::from_iter(create.partition_of.as_ref().and_then(|it| relation(&it.parent)))
+            }
+            Change::AlterTable { name, operations, .. } => {
+                let partition = match &operations[..] {
+                    [AlterOperation::Partition(PartitionAction::Attach(it, _) | PartitionAction::Detach(it))] => {
+                        Some(it)
+                    }
+                    _ => None,
+                };
+                [name].into_iter().chain(partition).filter_map(relation).collect()
+            }
             Change::CreateIndex { table: name, .. }
-            | Change::AlterTable { name, .. }
             | Change::AlterSequence { name, .. }
             | Change::Rename { name, .. }
             | Change::SetSchema { name, .. }

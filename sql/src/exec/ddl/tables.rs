@@ -8,8 +8,8 @@ use crate::catalog::{Distribution, Index, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, OnCommit, Rule,
-    SequenceOptions,
+    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, OnCommit, PartitionAction,
+    Rule, SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -26,7 +26,11 @@ impl Editor<'_> {
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
         let Some(schema) = self.may_create(&create.name, create.if_not_exists)? else { return Ok(()) };
         self.admit_type_name(&schema, &create.name.name)?;
-        let (definitions, likes) = self.expand_likes(create)?;
+        let (mut definitions, likes) = self.expand_likes(create)?;
+        let mut parent = None;
+        if let Some(of) = &create.partition_of {
+            definitions = self.partition_columns(parent.insert(self.find_parent(&of.parent)?), &of.columns)?;
+        }
         let id = self.transaction.new_storage_id().await?;
         (self.created, self.alone) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
@@ -47,14 +51,30 @@ impl Editor<'_> {
             self.set_filling(&mut table, position, column.filling.as_ref()).await?;
         }
         self.check_fillings(&table)?;
+        if let Some(by) = &create.partition_by {
+            self.set_partition_key(&mut table, by)?;
+        }
         self.save(table)?;
+        if let Some((parent, of)) = parent.as_ref().zip(create.partition_of.as_ref()) {
+            Box::pin(self.attach(parent.id, id, &of.bound)).await?;
+        }
         for (like, source) in &likes {
             Box::pin(self.copy_parts(id, like, source)).await?;
         }
         self.add_constraints(id, &create.constraints).await?;
         let mut table = self.table(id);
         table.distribution = match &create.distribute_by {
-            None => return Ok(()),
+            // A new partition has the columns of its parent in the same positions.
+            None => match parent.filter(|parent| parent.distribution != Distribution::RowId) {
+                Some(parent) if parent.hash_columns().iter().all(|it| table.key_columns().contains(it)) => {
+                    parent.distribution
+                }
+                _ => return Ok(()),
+            },
+            Some(DistributeBy::Reference(_)) if table.is_partitioned() || parent.is_some() => {
+                let hint = "Use DISTRIBUTE BY HASH with the columns of the foreign key.";
+                return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a partitioned table or a partition", hint));
+            }
             Some(DistributeBy::Duplicate) => Distribution::Duplicate,
             Some(DistributeBy::Hash(columns)) => Distribution::Hash(table.distribution_columns(columns)?),
             Some(DistributeBy::Reference(name)) => {
@@ -73,7 +93,12 @@ impl Editor<'_> {
         constraints.sort_by_key(|constraint| turn(constraint));
         for constraint in constraints {
             if let Rule::ForeignKey(key) = &constraint.rule {
-                self.check_lifetimes(&self.table(table), &self.table(self.find_table(&key.parent)?))?;
+                let referenced = self.table(self.find_table(&key.parent)?);
+                if referenced.is_partitioned() {
+                    let feature = format!("a foreign key that references partitioned table \"{}\"", referenced.name);
+                    return Err(Error::unsupported(feature, "Reference a single partition, or check it in a trigger."));
+                }
+                self.check_lifetimes(&self.table(table), &referenced)?;
             }
             Box::pin(self.add_constraint(table, constraint)).await?;
         }
@@ -153,6 +178,11 @@ impl Editor<'_> {
         if self.if_exists(if_exists, self.find(name))?.is_none() {
             return Ok(());
         }
+        let (only, operations) = match operations {
+            [AlterOperation::Partition(PartitionAction::Only), rest @ ..] => (true, rest),
+            [AlterOperation::Partition(action)] => return Box::pin(self.partition_action(name, action)).await,
+            _ => (false, operations),
+        };
         // Indexes and sequences take storage options too.
         if operations.iter().all(|operation| matches!(operation, AlterOperation::Ignored { column: None })) {
             return Ok(());
@@ -160,10 +190,14 @@ impl Editor<'_> {
         let id = self.find_table_or_view(name)?;
         let table = self.table(id);
         operations.iter().try_for_each(|operation| admit_operation(&table, operation))?;
-        self.alone &= matches!(
-            operations,
-            [AlterOperation::AlterType(_) | AlterOperation::AddConstraint(_) | AlterOperation::ValidateConstraint(_)]
-        );
+        operations.iter().try_for_each(|operation| self.admit_in_tree(&table, operation, only))?;
+        self.alone &= !table.is_partitioned()
+            && matches!(
+                operations,
+                [AlterOperation::AlterType(_)
+                    | AlterOperation::AddConstraint(_)
+                    | AlterOperation::ValidateConstraint(_)]
+            );
         let retypes = operations.iter().any(|operation| matches!(operation, AlterOperation::AlterType(_)));
         // As PostgreSQL orders them: what is dropped, all types together, columns, all new constraints, and what is done to constraints.
         let pass_of = |operation: &AlterOperation| match operation {
@@ -180,7 +214,33 @@ impl Editor<'_> {
         };
         for pass in 0..3 {
             let operations = operations.iter().filter(|operation| pass_of(operation) == pass).collect();
-            self.alter_in_one_pass(id, operations).await?;
+            match only || table.partitions().is_empty() {
+                true => self.alter_in_one_pass(id, operations).await?,
+                false => Box::pin(self.alter_with_partitions(id, operations)).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// One pass over a partitioned table, and the same changes of columns in all partitions below it.
+    async fn alter_with_partitions(&mut self, id: u32, operations: Vec<&AlterOperation>) -> Result<(), Error> {
+        let (catalog, mut old) = (self.catalog(), self.table(id));
+        let partitions = catalog.descendants_of(&old);
+        // Columns go from the partitions first, because their defaults may use a sequence that goes with the parent's.
+        for operation in &operations {
+            if let AlterOperation::DropColumn { name, cascade, .. } = operation
+                && let Some(position) = old.column(name)
+            {
+                old.columns.remove(position);
+                for partition in partitions.iter().rev() {
+                    self.drop_column(partition.id, name, *cascade).await?;
+                }
+            }
+        }
+        self.alter_in_one_pass(id, operations.clone()).await?;
+        let inherited = Vec::from_iter(operations.iter().filter_map(|it| self.inherited_operation(&old, it)));
+        for partition in partitions.iter().filter(|_| !inherited.is_empty()) {
+            self.alter_in_one_pass(partition.id, inherited.iter().collect()).await?;
         }
         Ok(())
     }
@@ -217,7 +277,7 @@ impl Editor<'_> {
                 }
                 AlterOperation::SetViewOptions(options) => self.set_view_options(id, options)?,
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
-                AlterOperation::Ignored { column: None } => {}
+                AlterOperation::Ignored { column: None } | AlterOperation::Partition(_) => {}
             }
         }
         if !types.is_empty() {
@@ -229,15 +289,29 @@ impl Editor<'_> {
     pub(super) async fn truncate(
         &mut self,
         names: &[TableName],
+        only: &[usize],
         restart_identity: bool,
         cascade: bool,
     ) -> Result<(), Error> {
         let catalog = self.catalog();
         let mut ids = names.iter().map(|name| self.find_table(name)).collect::<Result<Vec<_>, _>>()?;
-        let mut done = 0;
+        if only.iter().any(|at| self.table(ids[*at]).is_partitioned()) {
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
+                .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
+        }
+        // The privilege on a partitioned table covers its partitions.
+        let (mut done, mut covered) = (0, Vec::new());
         while let Some(id) = ids.get(done) {
             let mut table = self.table(*id);
-            self.rights.require(&table.acl, Privileges::TRUNCATE, ObjectKind::Table, &table.name)?;
+            if !covered.contains(id) {
+                self.rights.require(&table.acl, Privileges::TRUNCATE, ObjectKind::Table, &table.name)?;
+            }
+            for partition in catalog.descendants_of(&table) {
+                if !ids.contains(&partition.id) {
+                    ids.push(partition.id);
+                    covered.push(partition.id);
+                }
+            }
             for link in catalog.links_to(&table)? {
                 let child = &link.child.name;
                 if ids.contains(&link.child.id) {

@@ -34,6 +34,11 @@ fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option
         }
         done += 1;
     }
+    for partition in tables.clone().iter().flat_map(|table| catalog.descendants_of(table)) {
+        if tables.iter().all(|known| known.id != partition.id) {
+            tables.push(partition.clone());
+        }
+    }
     tables.retain(|table| truncate_triggers(table).next().is_some());
     Some(tables)
 }

@@ -20,8 +20,10 @@ impl super::Changes<'_> {
         if self.checks.iter().all(|check| check.stage != stage) {
             return Ok(());
         }
-        self.writer.generate(row, &self.run.context)?;
-        check_row(self.checks, stage, row, self.run, transaction).await
+        let run = self.run;
+        self.writer().generate(row, &run.context)?;
+        let reordered = self.partitions.is_some().then(|| self.in_named_order(row.clone(), 1));
+        check_row(self.checks, stage, reordered.as_ref().unwrap_or(row), run, transaction).await
     }
 }
 

@@ -68,6 +68,14 @@ impl Describer<'_> {
                 (PlanNode::new("Result", "Evaluate subplans").over([input]), row)
             }
             Operator::Append(plans) => self.combined(set_operation(SetKind::Union, true), plans),
+            Operator::Partitions(scan) => {
+                let (node_type, verb) =
+                    if scan.order.is_empty() { ("Append", "Append") } else { ("Merge Append", "Merge") };
+                self.combined(
+                    PlanNode::new(node_type, format!("{verb} partitions of {}", scan.table.name)),
+                    &scan.plans,
+                )
+            }
             Operator::SetOperation(set) => {
                 let kind = if set.intersect { SetKind::Intersect } else { SetKind::Except };
                 self.combined(set_operation(kind, set.all), [&set.left, &set.right])

@@ -199,7 +199,12 @@ impl Rel {
 
     pub(super) fn reads(&self, table: &crate::catalog::Table) -> bool {
         let mut found = false;
-        self.walk(&mut |rel| found |= matches!(rel, Rel::Scan { access, .. } if access.table.id == table.id));
+        let in_tree = |table: &crate::catalog::Table| table.is_partitioned() || table.parent.is_some();
+        let may_share_rows = |other| in_tree(other) && in_tree(table);
+        self.walk(&mut |rel| {
+            found |=
+                matches!(rel, Rel::Scan { access, .. } if access.table.id == table.id || may_share_rows(&access.table));
+        });
         found
     }
 

@@ -55,6 +55,7 @@ impl Physical {
                 Source::Virtual(..) => return lookup_of(plan).is_some_and(|lookup| lookup.is_selective_per_row()),
                 Source::Operator(operator) => match &**operator {
                     Operator::Subplans(subplans) => &subplans.input,
+                    Operator::Partitions(scan) => &scan.plans[0],
                     _ => return false,
                 },
                 _ => return false,

@@ -27,10 +27,12 @@ impl Optimizer<'_, '_> {
         let (harmless, last): (Vec<Expr>, Vec<Expr>) = conditions.iter().cloned().partition(|it| self.is_harmless(it));
         checked.extend(harmless);
         // The other conditions may choose the access path too, which evaluates nothing for a row.
-        let guides = last.iter().filter(|it| !self.has_subplan(it) && !it.is_volatile());
+        // They could not be taken out of the filters of several partitions again.
+        let guides =
+            last.iter().filter(|it| !access.table.is_partitioned() && !self.has_subplan(it) && !it.is_volatile());
         let all: Vec<Expr> = checked.iter().chain(guides).cloned().collect();
         let inner = need.and(self.uses(subplans.iter().chain(&last)));
-        let Some(mut scan) = self.plan_scan(access, columns, &all, &inner) else { return Ok(None) };
+        let Some(mut scan) = self.plan_table(access, columns, &all, &inner)? else { return Ok(None) };
         let checked: Vec<Expr> = checked.iter().map(|condition| self.bind(condition, &scan.layout)).collect();
         let mut filter = conjuncts(scan.plan.filter.take());
         filter.retain(|condition| checked.iter().any(|known| same(known, condition)));

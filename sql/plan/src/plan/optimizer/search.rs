@@ -103,7 +103,7 @@ impl Optimizer<'_, '_> {
         let inner = need.and(self.uses(rel.expressions()));
         match rel {
             Rel::Scan { access, columns, policies } if policies.is_empty() => {
-                Ok(self.plan_scan(access, columns, &[], need))
+                self.plan_table(access, columns, &[], need)
             }
             Rel::Scan { .. } => self.plan_filter(rel, rel, &[], need),
             Rel::Join { .. } => self.plan_join(rel, need),
@@ -289,7 +289,7 @@ impl Optimizer<'_, '_> {
                 let indexable =
                     late.iter().filter(|it| !self.has_subplan(it) && it.calls_routine() && !it.is_volatile());
                 let conditions: Vec<Expr> = policies.iter().chain(&early).chain(indexable).cloned().collect();
-                self.plan_scan(access, columns, &conditions, &inner)
+                self.plan_table(access, columns, &conditions, &inner)?
             }
             // Not through `plan`, which could materialize the table before a lookup sees the conditions.
             _ if input.is_system_table() => self.plan_operator(input, &inner)?.map(|leaf| {

@@ -105,6 +105,9 @@ impl Printer<'_> {
         let source = match factor {
             TableFactor::NestedJoin { table_with_joins, alias: None } => return self.joined(table_with_joins, next),
             TableFactor::NestedJoin { table_with_joins, .. } => return self.aliased_join(table_with_joins, next),
+            TableFactor::Table { args: None, inheritance: Some(ast::TableInheritance::Only { .. }), .. } => {
+                format!("ONLY {}", self.layout().levels.last()?.relations[at].source)
+            }
             TableFactor::Table { args: None, .. } => self.layout().levels.last()?.relations[at].source.clone(),
             TableFactor::Derived { lateral, subquery, .. } => {
                 self.within_item(at..at + 1, 0..if *lateral { at } else { 0 }, |printer| {

@@ -1,0 +1,92 @@
+//! Partitioned tables and indexes: `pg_inherits`, `pg_partitioned_table`, and the columns about them in other tables.
+
+use super::relations::number;
+use super::{Definition, Sources, server, system_table, types, vector};
+use crate::catalog::{Constraint, IndexKey, PartitionKey, Partitioning, Table, oids};
+use crate::parse::ddl::Indexed;
+use crate::types::Extended;
+use crate::value::Value;
+
+pub(super) const TABLES: &[&Definition] = &[&INHERITS, &PARTITIONED_TABLE];
+
+/// Whether the table or index with this OID is a partition.
+pub(super) fn is_partition(sources: &Sources<'_>, oid: u32) -> bool {
+    match sources.catalog.table_by_id(oid) {
+        Some(table) => table.parent.is_some(),
+        None => sources.catalog.index(oid).is_some_and(|(table, _)| table.inherited_from(oid).is_some()),
+    }
+}
+
+/// Whether the table or index with this OID has partitions.
+pub(super) fn has_partitions(sources: &Sources<'_>, oid: u32) -> bool {
+    match sources.catalog.table_by_id(oid) {
+        Some(table) => !table.partitions().is_empty(),
+        None => sources.catalog.index(oid).is_some_and(|(it, _)| !sources.catalog.index_partitions(it, oid).is_empty()),
+    }
+}
+
+/// The OID of the parent's constraint that a constraint of a partition is inherited from.
+pub(super) fn parent_constraint(sources: &Sources<'_>, table: &Table, constraint: &Constraint<'_>) -> Option<u32> {
+    let source =
+        table.inherited_from(if let Constraint::Key(index) = constraint { index.id } else { constraint.id() })?;
+    let oid = oids::constraint(oids::table_of_index(source).unwrap_or(source));
+    sources.catalog.constraint(oid).map(|_| oid)
+}
+
+/// Pairs of a partition and its parent.
+fn links<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (u32, u32)> + use<'a> {
+    sources.tables().flat_map(|table| {
+        let indexes = table.visible_indexes().filter_map(|index| Some((index.id, table.inherited_from(index.id)?)));
+        table.parent.iter().map(|parent| (table.id, parent.table)).chain(indexes)
+    })
+}
+
+system_table! {
+    INHERITS = "pg_catalog"."pg_inherits"(2611, PerObject(1)), |sources| links(sources), |(child, parent)| {
+        "inhrelid" "oid" by Oid = Value::Oid(child);
+        "inhparent" "oid" = Value::Oid(parent);
+        "inhseqno" "int4" = 1;
+        "inhdetachpending" "bool" = false;
+    }
+}
+
+fn partitioned<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Partitioning)> + use<'a> {
+    sources.tables().filter_map(|table| Some((&**table, table.partitioning.as_deref()?)))
+}
+
+/// Each part of a partition key as that of a btree index.
+fn as_index_keys(partitioning: &Partitioning) -> impl Iterator<Item = IndexKey> {
+    partitioning.keys.iter().cloned().map(|PartitionKey { source, ty }| IndexKey {
+        indexed: source,
+        ty,
+        descending: false,
+        nulls_first: false,
+        class: None,
+    })
+}
+
+fn expressions(sources: &Sources<'_>, table: &Table, partitioning: &Partitioning) -> Option<String> {
+    let texts = partitioning.keys.iter().filter_map(|key| match &key.source {
+        Indexed::Expression(text) => Some(sources.show(table, text)),
+        Indexed::Column(_) => None,
+    });
+    Some(Vec::from_iter(texts).join(", ")).filter(|all| !all.is_empty())
+}
+
+system_table! {
+    PARTITIONED_TABLE = "pg_catalog"."pg_partitioned_table"(3350, PerObject(1)),
+    |sources| partitioned(sources),
+    |(table, partitioning)| {
+        "partrelid" "oid" by Oid = Value::Oid(table.id);
+        "partstrat" "char" = &partitioning.strategy.word()[..1];
+        "partnatts" "int2" = number(partitioning.keys.len());
+        "partdefid" "oid" = Value::Oid(partitioning.default_partition().unwrap_or(0));
+        "partattrs" "int2vector" =
+            vector(Extended::Int2Vector, as_index_keys(partitioning).map(|key| number(key.column().map_or(0, |id| id + 1))));
+        "partclass" "oidvector" =
+            vector(Extended::OidVector, as_index_keys(partitioning).map(|key| Value::Oid(server::operator_class(&key))));
+        "partcollation" "oidvector" =
+            vector(Extended::OidVector, partitioning.keys.iter().map(|key| Value::Oid(types::collation(&key.ty))));
+        "partexprs" "text" = expressions(sources, table, partitioning);
+    }
+}

@@ -1,0 +1,173 @@
+//! Keeps the columns of a partition tree the same: a partition takes them from its parent, and follows its changes.
+
+use super::{Editor, invalid_table, wrong_type};
+use crate::catalog::{Column, Table};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Filling, Indexed};
+use crate::parse::{stored, type_references};
+
+/// Fails unless `child` has exactly the columns of `parent`, in any order.
+pub(super) fn require_same_columns(parent: &Table, child: &Table) -> Result<(), Error> {
+    let mismatch = |message: String| Error::new(SqlState::DATATYPE_MISMATCH, message);
+    if let Some(extra) = child.columns.iter().find(|column| parent.column(&column.name).is_none()) {
+        let (table, column) = (&child.name, &extra.name);
+        return Err(mismatch(format!(
+            "table \"{table}\" contains column \"{column}\" not found in parent \"{}\"",
+            parent.name
+        ))
+        .with_detail("The new partition may contain only the columns present in parent."));
+    }
+    for column in &parent.columns {
+        let name = &column.name;
+        let missing = || mismatch(format!("child table is missing column \"{name}\""));
+        let own = &child.columns[child.column(name).ok_or_else(missing)?];
+        let differs = |what| format!("child table \"{}\" has different {what} for column \"{name}\"", child.name);
+        if (&own.ty, own.domain) != (&column.ty, column.domain) {
+            return Err(mismatch(differs("type")));
+        }
+        if own.collation != column.collation {
+            return Err(Error::new(SqlState::new("42P21"), differs("collation")));
+        }
+        if column.not_null && !own.not_null {
+            return Err(mismatch(format!("column \"{name}\" in child table must be marked NOT NULL")));
+        }
+        match (column.generation(), own.generation()) {
+            (Some(_), None) => {
+                return Err(mismatch(format!("column \"{name}\" in child table must be a generated column")));
+            }
+            (None, Some(_)) => {
+                return Err(mismatch(format!("column \"{name}\" in child table must not be a generated column")));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Editor<'_> {
+    /// A column of a partitioned table as a partition gets it. Identity stays with the parent.
+    fn inherited_column(&self, column: &Column) -> ColumnDefinition {
+        let text = column.default.as_ref().filter(|_| !column.is_identity());
+        let text = text.map(|text| self.context.binder().with_visible_names(text));
+        ColumnDefinition {
+            name: column.name.clone(),
+            position: None,
+            ty: column.domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
+            collation: column.collation.as_deref().map(str::to_owned),
+            not_null: column.not_null,
+            filling: text.map(if column.generated.is_some() { Filling::Stored } else { Filling::Default }),
+        }
+    }
+
+    /// The columns of a new partition: the parent's, with the `options` that PARTITION OF lists.
+    pub(in crate::exec::ddl) fn partition_columns(
+        &self,
+        parent: &Table,
+        options: &[ColumnDefinition],
+    ) -> Result<Vec<ColumnDefinition>, Error> {
+        let mut columns = Vec::from_iter(parent.columns.iter().map(|column| self.inherited_column(column)));
+        for option in options {
+            let missing =
+                || Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{}\" does not exist", option.name));
+            let column = &mut columns[parent.column(&option.name).ok_or_else(missing)?];
+            column.not_null |= option.not_null;
+            match (&option.filling, &column.filling) {
+                (None, _) => {}
+                (Some(Filling::Default(_)), None | Some(Filling::Default(_))) => {
+                    column.filling.clone_from(&option.filling)
+                }
+                _ => {
+                    let feature = "an identity or generated column in PARTITION OF";
+                    return Err(Error::unsupported(feature, "Declare it in the partitioned table."));
+                }
+            }
+        }
+        Ok(columns)
+    }
+
+    /// 42P16 if a column that is to be dropped or altered, as `verb` says, is part of the partition key.
+    pub(in crate::exec::ddl) fn refuse_key_column(&self, id: u32, name: &str, verb: &str) -> Result<(), Error> {
+        let table = self.table(id);
+        let is_used = table.partitioning.iter().flat_map(|it| &it.keys).any(|key| match &key.source {
+            Indexed::Column(id) => table.column_by_id(*id).name == name,
+            Indexed::Expression(text) => stored::columns(text).iter().any(|used| used == name),
+        });
+        if !is_used {
+            return Ok(());
+        }
+        Err(invalid_table(format!(
+            "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
+            table.name
+        )))
+    }
+
+    /// Refuses an action that would make the columns of the named table differ from its parent's or its partitions'.
+    pub(in crate::exec::ddl) fn admit_in_tree(
+        &self,
+        table: &Table,
+        operation: &AlterOperation,
+        only: bool,
+    ) -> Result<(), Error> {
+        let (catalog, is_partition) = (self.catalog(), table.parent.is_some());
+        let (name, verb) = match operation {
+            AlterOperation::AddColumn { .. } if is_partition => {
+                return Err(wrong_type("cannot add column to a partition"));
+            }
+            AlterOperation::AddColumn { column, .. } => {
+                if matches!(column.filling, Some(Filling::Identity(..))) && !table.partitions().is_empty() {
+                    return Err(invalid_table("cannot recursively add identity column to table that has child tables"));
+                }
+                (&column.name, "add")
+            }
+            AlterOperation::DropColumn { name, .. } => (name, "drop"),
+            AlterOperation::AlterType(change) => (&change.column, "alter"),
+            AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. }) => (name, "alter"),
+            AlterOperation::AlterColumn(name, ColumnChange::Rename(_)) => (name, "rename"),
+            AlterOperation::AlterColumn(name, ColumnChange::NotNull(false)) => {
+                let parent = catalog.parent_of(table);
+                if parent.is_some_and(|parent| parent.column(name).is_some_and(|at| parent.columns[at].not_null)) {
+                    return Err(invalid_table(format!("column \"{name}\" is marked NOT NULL in parent table")));
+                }
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        if is_partition && table.column(name).is_some() {
+            return Err(invalid_table(format!("cannot {verb} inherited column \"{name}\"")));
+        }
+        if only && !table.partitions().is_empty() {
+            let message =
+                format!("cannot {verb} column \"{name}\" of only the partitioned table when partitions exist");
+            return Err(invalid_table(message).with_hint("Do not specify the ONLY keyword."));
+        }
+        if let AlterOperation::AlterType(_) | AlterOperation::DropColumn { .. } = operation {
+            let mut ids = [table.id].into_iter().chain(catalog.descendants_of(table).into_iter().map(|it| it.id));
+            ids.try_for_each(|id| self.refuse_key_column(id, name, verb))?;
+        }
+        Ok(())
+    }
+
+    /// The action for the partitions of a table that `operation` has changed from `old`; `None` if they need none.
+    pub(in crate::exec::ddl) fn inherited_operation(
+        &self,
+        old: &Table,
+        operation: &AlterOperation,
+    ) -> Option<AlterOperation> {
+        match operation {
+            AlterOperation::AddColumn { column, .. } if old.column(&column.name).is_none() => {
+                let new = self.table(old.id);
+                let column = self.inherited_column(&new.columns[new.column(&column.name)?]);
+                Some(AlterOperation::AddColumn { column, constraints: Vec::new(), if_not_exists: true })
+            }
+            AlterOperation::AlterType(_)
+            | AlterOperation::AlterColumn(
+                _,
+                ColumnChange::Rename(_)
+                | ColumnChange::Default(_)
+                | ColumnChange::NotNull(_)
+                | ColumnChange::DropExpression { .. },
+            ) => Some(operation.clone()),
+            _ => None,
+        }
+    }
+}

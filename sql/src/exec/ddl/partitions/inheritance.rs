@@ -1,0 +1,469 @@
+//! Passes the indexes, checks, foreign keys and row triggers of a partitioned table on to its partitions.
+//!
+//! Each partition has its own copy of such a *part*, linked to the parent's. After every DDL statement the parts of
+//! the changed tables are compared with their earlier ones, so no statement needs its own code for partitions.
+
+use std::collections::BTreeSet;
+
+use super::columns::require_same_columns;
+use super::{Editor, invalid_table, wrong_type};
+use crate::catalog::{
+    Address, Catalog, Check, ForeignKey, Index, IndexKey, Part, Reference, Role, Table, Trigger, oids,
+};
+use crate::error::{Error, SqlState};
+use crate::parse::Ddl;
+use crate::parse::ddl::{AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, Timing};
+
+/// How a statement asks for its changes to be passed on.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Scope {
+    only: bool,
+    cascade: bool,
+}
+
+impl Scope {
+    fn of(change: &Change) -> Scope {
+        match change {
+            Change::CreateIndex { only, .. } => Scope { only: *only, cascade: false },
+            Change::Drop { cascade, .. } => Scope { only: false, cascade: *cascade },
+            Change::AlterTable { operations, .. } => Scope {
+                only: matches!(operations[..], [AlterOperation::Partition(PartitionAction::Only), ..]),
+                cascade: operations.iter().any(|it| matches!(it, AlterOperation::DropConstraint { cascade: true, .. })),
+            },
+            _ => Scope::default(),
+        }
+    }
+}
+
+/// A part of a table that partitions inherit.
+#[derive(Clone, PartialEq)]
+enum Inheritable {
+    Index(Index),
+    Check(Check),
+    ForeignKey(ForeignKey),
+    Trigger(Trigger),
+}
+
+impl Inheritable {
+    fn all_of(table: &Table) -> Vec<Inheritable> {
+        let indexes = table.visible_indexes().map(|index| Inheritable::Index(index.into_owned()));
+        indexes
+            .chain(table.checks.iter().cloned().map(Inheritable::Check))
+            .chain(table.foreign_keys.iter().cloned().map(Inheritable::ForeignKey))
+            .chain(table.triggers.iter().filter(|it| it.for_each_row).cloned().map(Inheritable::Trigger))
+            .collect()
+    }
+
+    fn find(table: &Table, id: u32) -> Option<Inheritable> {
+        Inheritable::all_of(table).into_iter().find(|part| part.id() == id)
+    }
+
+    fn id(&self) -> u32 {
+        match self {
+            Inheritable::Index(index) => index.id,
+            Inheritable::Check(check) => check.id,
+            Inheritable::ForeignKey(key) => key.id,
+            Inheritable::Trigger(trigger) => trigger.id,
+        }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Inheritable::Index(index) => &index.name,
+            Inheritable::Check(check) => &check.name,
+            Inheritable::ForeignKey(key) => &key.name,
+            Inheritable::Trigger(trigger) => &trigger.name,
+        }
+    }
+}
+
+/// The ids in `child` of some columns of `parent`.
+fn column_ids(parent: &Table, child: &Table, ids: &[usize]) -> Result<Vec<usize>, Error> {
+    ids.iter().map(|id| Ok(child.columns[child.find_column(&parent.column_by_id(*id).name)?].id)).collect()
+}
+
+/// An index of `parent` over the columns of `child`.
+fn index_for(parent: &Table, child: &Table, index: &Index) -> Result<Index, Error> {
+    let mut copy = Index { include: column_ids(parent, child, &index.include)?, statistics: None, ..index.clone() };
+    for key in &mut copy.keys {
+        if let Indexed::Column(id) = &mut key.indexed {
+            *id = column_ids(parent, child, &[*id])?[0];
+        }
+    }
+    Ok(copy)
+}
+
+fn foreign_key_for(parent: &Table, child: &Table, key: &ForeignKey) -> Result<ForeignKey, Error> {
+    let (columns, set_on_delete) =
+        (column_ids(parent, child, &key.columns)?, column_ids(parent, child, &key.set_on_delete)?);
+    Ok(ForeignKey { columns, set_on_delete, ..key.clone() })
+}
+
+/// The names of the columns in the key of an index.
+fn key_names<'t>(table: &'t Table, index: &Index) -> Vec<&'t str> {
+    index.keys.iter().filter_map(IndexKey::column).map(|id| table.column_by_id(id).name.as_str()).collect()
+}
+
+/// Refuses the parts that a partitioned table cannot have.
+fn admit_parts(table: &Table) -> Result<(), Error> {
+    let Some(partitioning) = &table.partitioning else { return Ok(()) };
+    let unsupported = |message: &str| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+    for index in table.visible_indexes().filter(|index| index.unique || index.role != Role::Plain) {
+        if !index.unique {
+            return Err(unsupported("exclusion constraints are not supported on partitioned tables"));
+        }
+        let kind = if index.role == Role::Primary { "PRIMARY KEY" } else { "UNIQUE" };
+        for key in &partitioning.keys {
+            let Indexed::Column(id) = key.source else {
+                return Err(unsupported(&format!("unsupported {kind} constraint with partition key definition"))
+                    .with_detail(format!(
+                        "{kind} constraints cannot be used when partition keys include expressions."
+                    )));
+            };
+            if index.part_of(id).is_none() {
+                return Err(unsupported(
+                    "unique constraint on partitioned table must include all partitioning columns",
+                )
+                .with_detail(format!(
+                    "{kind} constraint on table \"{}\" lacks column \"{}\" which is part of the partition key.",
+                    table.name,
+                    table.column_by_id(id).name
+                )));
+            }
+        }
+    }
+    if table.triggers.iter().any(|it| it.for_each_row && (it.old_table.is_some() || it.new_table.is_some())) {
+        return Err(unsupported(&format!("\"{}\" is a partitioned table", table.name))
+            .with_detail("ROW triggers with transition tables are not supported on partitioned tables."));
+    }
+    if table.foreign_keys.iter().any(|key| !key.valid) {
+        return Err(wrong_type(format!("cannot add NOT VALID foreign key on partitioned table \"{}\"", table.name))
+            .with_detail("This feature is not yet supported on partitioned tables."));
+    }
+    Ok(())
+}
+
+impl Editor<'_> {
+    /// Brings the partition trees in line with the changes of a statement since `before`, or refuses those.
+    pub(in crate::exec::ddl) async fn maintain_partitions(&mut self, ddl: &Ddl, before: &Catalog) -> Result<(), Error> {
+        let changed = BTreeSet::from_iter(self.catalog().changed_since(before));
+        for old in changed.iter().filter_map(|id| before.table_by_id(*id)) {
+            let catalog = self.catalog();
+            if let (None, Some(parent)) = (catalog.table_by_id(old.id), catalog.parent_of(old)) {
+                self.remove_partition(parent.id, old.id)?;
+            }
+        }
+        let catalog = self.catalog();
+        let tables = Vec::from_iter(changed.iter().filter_map(|id| catalog.table_by_id(*id)));
+        for table in tables.iter().filter(|table| table.is_partitioned()) {
+            if ddl.concurrently {
+                let verb = if matches!(ddl.change, Change::Drop { .. }) { "drop" } else { "create" };
+                let message = format!("cannot {verb} index on partitioned table \"{}\" concurrently", table.name);
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            self.alone = false;
+            self.pass_on(before.table_by_id(table.id).map(|old| &**old), table.id, Scope::of(&ddl.change)).await?;
+        }
+        for table in tables {
+            if let Some(parent) = catalog.parent_of(table) {
+                self.check_inherited(before, &self.table(parent.id), &self.table(table.id))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the changes of a table since `old` on to its partitions.
+    async fn pass_on(&mut self, old: Option<&Table>, id: u32, scope: Scope) -> Result<(), Error> {
+        let table = self.table(id);
+        admit_parts(&table)?;
+        if old
+            .is_some_and(|old| old.columns == table.columns && Inheritable::all_of(old) == Inheritable::all_of(&table))
+        {
+            return Ok(());
+        }
+        for partition in table.partitions() {
+            Box::pin(self.inherit(old, &table, partition.table, scope)).await?;
+            require_same_columns(&table, &self.table(partition.table))?;
+        }
+        Ok(())
+    }
+
+    /// Applies to one partition the changes of `parent` since `old`. Without `old`, all its parts count as new.
+    pub(super) async fn inherit(
+        &mut self,
+        old: Option<&Table>,
+        parent: &Table,
+        id: u32,
+        scope: Scope,
+    ) -> Result<(), Error> {
+        let (before, parts) = (self.table(id), Inheritable::all_of(parent));
+        // A primary key has the same id when it is dropped and added again.
+        let earlier = |part: &Inheritable| match (Inheritable::find(old?, part.id())?, part) {
+            (Inheritable::Index(was), Inheritable::Index(is))
+                if !was.keys.iter().map(IndexKey::column).eq(is.keys.iter().map(IndexKey::column)) =>
+            {
+                None
+            }
+            (was, _) => Some(was),
+        };
+        for (own, source) in before.parent.iter().flat_map(|link| link.inherited.clone()) {
+            let stays = match (parts.iter().find(|part| part.id() == source), Inheritable::find(&before, own)) {
+                (Some(Inheritable::Index(is)), Some(Inheritable::Index(copy))) => {
+                    key_names(parent, is) == key_names(&before, &copy)
+                }
+                (Some(part), None) => earlier(part).is_some(),
+                (part, _) => part.is_some(),
+            };
+            if !stays {
+                self.drop_inherited(id, own, scope).await?;
+            }
+        }
+        for part in &parts {
+            match (self.table(id).inheritor_of(part.id()), earlier(part)) {
+                (Some(own), Some(was)) if was != *part => {
+                    self.follow_change(parent, id, own, [&was, part], scope).await?
+                }
+                (None, None) => self.add_inherited(parent, id, part, scope).await?,
+                _ => {}
+            }
+        }
+        self.pass_on(Some(&before), id, scope).await
+    }
+
+    pub(super) fn link_part(&mut self, table: u32, own: u32, source: u32) -> Result<(), Error> {
+        self.edit(table, |table| table.parent.iter_mut().for_each(|link| link.inherited.push((own, source))))
+    }
+
+    async fn drop_inherited(&mut self, id: u32, own: u32, scope: Scope) -> Result<(), Error> {
+        self.edit(id, |table| {
+            table.parent.iter_mut().for_each(|link| link.inherited.retain(|(known, _)| *known != own))
+        })?;
+        match Inheritable::find(&self.table(id), own) {
+            None => Ok(()),
+            Some(Inheritable::Trigger(_)) => self.edit(id, |table| table.triggers.retain(|trigger| trigger.id != own)),
+            Some(Inheritable::Index(index)) if !index.is_constraint() => {
+                let dropped = self.describe(Address { object: id, part: Part::Index(own) });
+                self.drop_index(id, own, &dropped, scope.cascade)
+            }
+            Some(constraint) => self.drop_constraint(id, constraint.name(), false, scope.cascade).await,
+        }
+    }
+
+    async fn follow_change(
+        &mut self,
+        parent: &Table,
+        id: u32,
+        own: u32,
+        versions: [&Inheritable; 2],
+        scope: Scope,
+    ) -> Result<(), Error> {
+        match (versions, Inheritable::find(&self.table(id), own)) {
+            ([_, Inheritable::Check(check)], Some(Inheritable::Check(copy))) => {
+                if copy.name != check.name {
+                    self.rename_constraint(id, &copy.name, &check.name)?;
+                }
+                if check.valid { self.validate_constraint(id, &check.name).await } else { Ok(()) }
+            }
+            ([_, Inheritable::ForeignKey(key)], Some(copy)) => self.set_timing(id, copy.name(), key.timing),
+            ([Inheritable::Trigger(was), Inheritable::Trigger(trigger)], Some(Inheritable::Trigger(copy))) => {
+                let state = if scope.only || was.state == trigger.state { copy.state } else { trigger.state };
+                self.copy_trigger(parent, id, own, &Trigger { state, ..trigger.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Links an equal part of the partition to `part`, or else creates one.
+    async fn add_inherited(&mut self, parent: &Table, id: u32, part: &Inheritable, scope: Scope) -> Result<(), Error> {
+        let child = self.table(id);
+        let own = match part {
+            Inheritable::Index(_) if scope.only => return Ok(()),
+            Inheritable::Check(_) if scope.only => {
+                return Err(invalid_table("constraint must be added to child tables too"));
+            }
+            Inheritable::ForeignKey(_) if scope.only => {
+                return Err(wrong_type(format!(
+                    "cannot use ONLY for foreign key on partitioned table \"{}\"",
+                    parent.name
+                )));
+            }
+            Inheritable::Index(index) => Box::pin(self.inherit_index(parent, child, index)).await?,
+            Inheritable::Check(check) => Box::pin(self.inherit_check(&child, check)).await?,
+            Inheritable::ForeignKey(key) => Box::pin(self.inherit_foreign_key(parent, &child, key)).await?,
+            Inheritable::Trigger(trigger) => {
+                let own = self.transaction.new_storage_id().await?;
+                self.copy_trigger(parent, id, own, trigger).map(|()| own)?
+            }
+        };
+        self.link_part(id, own, part.id())
+    }
+
+    /// Whether an index of a partition can be attached to one of its parent.
+    pub(super) fn is_same_index(
+        &self,
+        (parent, source): (&Table, &Index),
+        (child, own): (&Table, &Index),
+    ) -> Result<bool, Error> {
+        let same_predicate = match (&source.predicate, &own.predicate) {
+            (Some(first), Some(second)) => self.context.binder().is_same_condition(child, [first, second]),
+            (first, second) => first == second,
+        };
+        let Index { id, storage_id, name, role, global, predicate, statistics, semantics, .. } = own.clone();
+        let expected = Index {
+            id,
+            storage_id,
+            name,
+            role,
+            global,
+            predicate,
+            statistics,
+            semantics,
+            ..index_for(parent, child, source)?
+        };
+        Ok(same_predicate && expected == *own && (!source.is_constraint() || source.role == own.role))
+    }
+
+    async fn inherit_index(&mut self, parent: &Table, mut child: Table, index: &Index) -> Result<u32, Error> {
+        for own in child.visible_indexes().filter(|own| child.inherited_from(own.id).is_none()) {
+            if self.is_same_index((parent, index), (&child, &own))? {
+                return Ok(own.id);
+            }
+        }
+        if index.role == Role::Primary {
+            let names = key_names(parent, index).into_iter().map(|name| (name.to_owned(), None)).collect();
+            child.set_primary_key(self.made_up_name(&child, &[], "pkey"), &names)?;
+            let id = oids::index(child.id);
+            return self.rewrite(child, &[]).await.map(|()| id);
+        }
+        let id = self.transaction.new_storage_id().await?;
+        let columns: Vec<String> = index.attributes(parent).into_iter().map(|(name, _)| name).collect();
+        let name = self.made_up_name(&child, &columns, if index.role == Role::Unique { "key" } else { "idx" });
+        let mut copy = Index { id, name, ..index_for(parent, &child, index)? };
+        copy.renew_storage(id, self.semantics);
+        self.add_index(child, copy).await.map(|()| id)
+    }
+
+    fn has_check(&self, child: &Table, check: &Check) -> Option<u32> {
+        let own = child.checks.iter().find(|own| own.name == check.name && (own.valid || !check.valid))?;
+        self.context.binder().is_same_condition(child, [&own.expression, &check.expression]).then_some(own.id)
+    }
+
+    /// 42804 unless a table that is to be attached has all checks of the parent.
+    pub(super) fn require_parent_checks(&self, parent: &Table, child: &Table) -> Result<(), Error> {
+        let Some(check) = parent.checks.iter().find(|check| self.has_check(child, check).is_none()) else {
+            return Ok(());
+        };
+        let message = match child.constraint(&check.name) {
+            None => format!("child table is missing constraint \"{}\"", check.name),
+            Some(_) => format!(
+                "child table \"{}\" has different definition for check constraint \"{}\"",
+                child.name, check.name
+            ),
+        };
+        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+    }
+
+    async fn inherit_check(&mut self, child: &Table, check: &Check) -> Result<u32, Error> {
+        if let Some(own) = self.has_check(child, check) {
+            return Ok(own);
+        }
+        let (name, rule) =
+            (Some(check.name.clone()), Rule::Check(self.context.binder().with_visible_names(&check.expression)));
+        self.add_constraint(
+            child.id,
+            &ConstraintDefinition { name, rule, timing: Timing::NotDeferrable, valid: check.valid },
+        )
+        .await?;
+        Ok(self.table(child.id).find_constraint(&check.name)?.id())
+    }
+
+    async fn inherit_foreign_key(&mut self, parent: &Table, child: &Table, key: &ForeignKey) -> Result<u32, Error> {
+        let mut copy = foreign_key_for(parent, child, key)?;
+        let is_same = |own: &&ForeignKey| {
+            child.inherited_from(own.id).is_none()
+                && **own == ForeignKey { id: own.id, name: own.name.clone(), ..copy.clone() }
+        };
+        if let Some(own) = child.foreign_keys.iter().find(is_same) {
+            return Ok(own.id);
+        }
+        if child.constraint(&key.name).is_some() {
+            let columns = Vec::from_iter(copy.columns.iter().map(|id| child.column_by_id(*id).name.clone()));
+            copy.name = self.made_up_name(child, &columns, "fkey");
+        }
+        let id = self.transaction.new_storage_id().await?;
+        let reference = Reference { child: child.id, foreign_key: id, referenced: key.referenced.clone() };
+        self.edit(key.parent, |referenced| referenced.references.push(reference))?;
+        self.edit(child.id, |child| child.foreign_keys.push(ForeignKey { id, ..copy }))?;
+        self.check_foreign_key(child.id, id).await.map(|()| id)
+    }
+
+    /// Creates or replaces the partition's copy of a trigger, which has the id `own`.
+    fn copy_trigger(&mut self, parent: &Table, id: u32, own: u32, trigger: &Trigger) -> Result<(), Error> {
+        let mut child = self.table(id);
+        child.triggers.retain(|known| known.id != own);
+        if child.find_trigger(&trigger.name).is_ok() {
+            let message = format!("trigger \"{}\" for relation \"{}\" already exists", trigger.name, child.name);
+            return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        child.triggers.push(Trigger {
+            id: own,
+            columns: column_ids(parent, &child, &trigger.columns)?,
+            ..trigger.clone()
+        });
+        child.triggers.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut uses = Vec::new();
+        for (_, used) in parent.uses.iter().filter(|(part, _)| *part == Part::Trigger(trigger.id)) {
+            uses.push(match used.part {
+                Part::Column(column) if used.object == parent.id => {
+                    Address { object: id, part: Part::Column(column_ids(parent, &child, &[column])?[0]) }
+                }
+                _ => *used,
+            });
+        }
+        child.set_uses(Part::Trigger(own), uses);
+        self.save(child)
+    }
+
+    /// Refuses a statement that has dropped or replaced an inherited part in the partition alone.
+    fn check_inherited(&self, before: &Catalog, parent: &Table, child: &Table) -> Result<(), Error> {
+        for (own, source) in child.parent.iter().flat_map(|link| &link.inherited) {
+            let Some(source) = Inheritable::find(parent, *source) else { continue };
+            let verb = match (&source, Inheritable::find(child, *own)) {
+                (Inheritable::Index(is), Some(Inheritable::Index(copy)))
+                    if key_names(parent, is) != key_names(child, &copy) =>
+                {
+                    "drop"
+                }
+                (Inheritable::Check(_) | Inheritable::Trigger(_), Some(copy)) if copy.name() != source.name() => {
+                    "rename"
+                }
+                (_, Some(_)) => continue,
+                (_, None) => "drop",
+            };
+            let old = before.table_by_id(child.id).and_then(|old| Inheritable::find(old, *own));
+            let (name, table) = (old.as_ref().unwrap_or(&source).name(), &child.name);
+            let (dropped, owner) = match &source {
+                Inheritable::Index(index) if !index.is_constraint() => {
+                    (format!("index {name}"), format!("index {}", index.name))
+                }
+                Inheritable::Trigger(_) if verb == "drop" => {
+                    (format!("trigger {name} on table {table}"), format!("trigger {name} on table {}", parent.name))
+                }
+                Inheritable::Trigger(_) => {
+                    let message = format!("cannot rename trigger \"{name}\" on table \"{table}\"");
+                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(format!(
+                        "Rename the trigger on the partitioned table \"{}\" instead.",
+                        parent.name
+                    )));
+                }
+                _ => {
+                    return Err(invalid_table(format!(
+                        "cannot {verb} inherited constraint \"{name}\" of relation \"{table}\""
+                    )));
+                }
+            };
+            return Err(super::super::drop::required(&dropped, &owner));
+        }
+        require_same_columns(parent, child)
+    }
+}

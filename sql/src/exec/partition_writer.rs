@@ -1,0 +1,195 @@
+//! Writes through a partitioned table: one [`RowWriter`] for each leaf that the statement touches.
+//!
+//! One leaf is *current* at a time, and the rows passed to it are in its own column order. Row triggers are those of
+//! the leaves. Statement triggers and transition tables are those of the table that the statement names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::row_writer::{KeyCheck, RowWriter};
+use super::triggers::{TriggerQueue, Triggers};
+use super::{Run, StatementEnd};
+use crate::error::Error;
+use crate::key;
+use crate::parse::ddl::TriggerEvent;
+use crate::plan::partitions::{LeafTarget, Routing};
+use crate::plan::target::Target;
+use crate::storage::Transaction;
+use crate::value::{Row, Value};
+
+/// The writer and the row triggers of one leaf.
+pub(super) struct LeafWriter {
+    pub(super) writer: RowWriter,
+    pub(super) triggers: Option<Box<Triggers>>,
+}
+
+/// The changes of one statement to the leaves of a partitioned table.
+pub(super) struct PartitionWriter {
+    target: Arc<Target>,
+    routing: Arc<Routing>,
+    /// The events in the leaves. An update that moves a row is a delete and an insert there.
+    events: Vec<TriggerEvent>,
+    statement_triggers: Option<Box<Triggers>>,
+    pub(super) queue: TriggerQueue,
+    /// Whether the statement looks up every new key itself, instead of leaving duplicates to the storage.
+    checks_keys: bool,
+    key_check: KeyCheck,
+    /// The index of the current leaf; `None` before the first row, when `current` is a writer of no leaf.
+    index: Option<usize>,
+    pub(super) current: LeafWriter,
+    others: BTreeMap<usize, LeafWriter>,
+    /// Whether a routine may run between two rows.
+    pub(super) runs_between_rows: bool,
+    /// Whether a trigger may fire before the last row has changed.
+    pub(super) fires_early: bool,
+}
+
+impl PartitionWriter {
+    /// `None` unless `target` is partitioned. `key_check` applies if only rows without triggers are inserted.
+    pub(super) fn of(
+        target: &Arc<Target>,
+        events: &[TriggerEvent],
+        key_check: KeyCheck,
+        run: &Run,
+    ) -> Option<Box<PartitionWriter>> {
+        let routing = target.routing.clone()?;
+        let (statement_triggers, updates) =
+            (Triggers::of(target, events, &run.context), events.contains(&TriggerEvent::Update));
+        let events = if updates {
+            vec![TriggerEvent::Insert, TriggerEvent::Update, TriggerEvent::Delete]
+        } else {
+            events.to_vec()
+        };
+        let of_leaves =
+            Vec::from_iter(routing.leaves.iter().filter_map(|leaf| Triggers::of(&leaf.target, &events, &run.context)));
+        let all = || of_leaves.iter().chain(&statement_triggers);
+        // A moved row must not overwrite one that the statement has yet to change.
+        let checks_keys = updates || all().any(|triggers| triggers.queue_rows());
+        Some(Box::new(PartitionWriter {
+            runs_between_rows: of_leaves.iter().any(|triggers| triggers.run_between_rows()),
+            fires_early: all().any(|triggers| triggers.fire_early()),
+            key_check: if checks_keys || all().next().is_some() { KeyCheck::Statement } else { key_check },
+            checks_keys,
+            current: LeafWriter { writer: RowWriter::new(target.clone(), KeyCheck::Storage), triggers: None },
+            target: target.clone(),
+            routing,
+            events,
+            statement_triggers,
+            queue: TriggerQueue::default(),
+            index: None,
+            others: BTreeMap::new(),
+        }))
+    }
+
+    /// Fires the BEFORE STATEMENT triggers, unless they have fired.
+    pub(super) async fn begin(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let Some(triggers) = &mut self.statement_triggers else { return Ok(()) };
+        triggers.queue = std::mem::take(&mut self.queue);
+        triggers.begin(run, transaction).await?;
+        self.queue = std::mem::take(&mut triggers.queue);
+        Ok(())
+    }
+
+    /// The index of the leaf for a whole row of the named table. Errors: 23514.
+    pub(super) fn route(&self, row: &[Value], run: &Run) -> Result<usize, Error> {
+        self.target.check_partition(&run.scope(), row)?;
+        self.routing.tree.route(&run.scope(), row)
+    }
+
+    /// The index of the leaf that stores the row with this key.
+    pub(super) fn leaf_of_key(&self, row_key: &[u8]) -> Result<usize, Error> {
+        let stores = |leaf: &usize| Some(self.routing.tree.leaves[*leaf].storage_id) == key::storage_id(row_key);
+        let found = self.index.into_iter().chain(0..self.routing.leaves.len()).find(stores);
+        found.ok_or_else(|| Error::internal("a row of a partitioned table is in none of its partitions"))
+    }
+
+    /// Makes a leaf the current one.
+    pub(super) fn enter(&mut self, index: usize, run: &Run) {
+        if self.index == Some(index) {
+            return;
+        }
+        let entered = self.others.remove(&index).unwrap_or_else(|| {
+            let target = &self.routing.leaves[index].target;
+            let mut writer = RowWriter::new(target.clone(), self.key_check);
+            if self.checks_keys {
+                writer.check_all_keys();
+            }
+            LeafWriter { writer, triggers: Triggers::of(target, &self.events, &run.context) }
+        });
+        let left = std::mem::replace(&mut self.current, entered);
+        self.others.extend(self.index.replace(index).map(|previous| (previous, left)));
+    }
+
+    /// The current leaf.
+    pub(super) fn leaf(&self) -> &LeafTarget {
+        &self.routing.leaves[self.index.expect("a leaf is entered before its rows are handled")]
+    }
+
+    /// Queues the AFTER ROW triggers of the current leaf.
+    pub(super) async fn after_row(
+        &mut self,
+        rows: [Option<&[Value]>; 2],
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        match &mut self.current.triggers {
+            Some(triggers) => triggers.after_partition_row(&mut self.queue, rows, run, transaction).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Adds the old and the new row, in the column order of the named table, to its transition tables.
+    pub(super) fn capture(&mut self, rows: [Option<&[Value]>; 2], run: &Run) -> Result<(), Error> {
+        self.statement_triggers.as_ref().map_or(Ok(()), |triggers| triggers.capture(&mut self.queue, rows, run))
+    }
+
+    /// Inserts a row of COPY. Returns `false` if a trigger skips it.
+    pub(super) async fn copy_row(
+        &mut self,
+        row: Row,
+        has_effects: bool,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        self.enter(self.route(&row, run)?, run);
+        let mut row = self.leaf().to_leaf(row);
+        if let Some(triggers) = &self.current.triggers
+            && !triggers.before_row(None, Some(&mut row), run, transaction).await?
+        {
+            return Ok(false);
+        }
+        self.current.writer.change(None, Some(&mut row), &run.context, transaction).await?;
+        if has_effects || self.runs_between_rows {
+            self.current.writer.write_held(transaction).await?;
+        }
+        self.after_row([None, Some(&row)], run, transaction).await?;
+        if self.statement_triggers.is_some() {
+            self.capture([None, Some(&self.leaf().to_ancestor(&row))], run)?;
+        }
+        Ok(true)
+    }
+
+    /// Writes what the leaves hold back, and leaves their constraint checks and all AFTER triggers in `end`.
+    pub(super) async fn finish(
+        mut self,
+        end: &mut StatementEnd,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let Some(index) = self.index {
+            self.others.insert(index, self.current);
+        }
+        for leaf in self.others.values_mut() {
+            let changed = leaf.writer.finish_part(&run.context, transaction).await?;
+            end.add_part(changed, None, run, transaction).await?;
+        }
+        end.queue = match &mut self.statement_triggers {
+            Some(triggers) => {
+                triggers.queue = self.queue;
+                triggers.end(run, transaction).await?
+            }
+            None => self.queue,
+        };
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! INSERT, UPDATE, DELETE and MERGE through a partitioned table: choosing the leaf, moving rows, and locking them.
+//!
+//! Statements compute rows in the column order of the table that they name. They are reordered for the leaf before its
+//! triggers and its writer see them, and back for policies, check options and RETURNING.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+
+use super::Changes;
+use crate::error::Error;
+use crate::exec::locking::lock_seen;
+use crate::exec::partition_writer::PartitionWriter;
+use crate::exec::parts::is_self_modified;
+use crate::exec::row_writer::RowWriter;
+use crate::exec::source::Found;
+use crate::exec::triggers::Triggers;
+use crate::exec::upsert::Upserter;
+use crate::exec::{Reader, Run};
+use crate::key;
+use crate::plan::access::Access;
+use crate::plan::write::InsertPlan;
+use crate::storage::{IfLocked, Placement, RowLock, Transaction};
+use crate::value::{Row, Value};
+
+/// ON CONFLICT of one statement.
+pub(super) enum Upserters<'a> {
+    Table(Upserter<'a>),
+    /// By the index of the leaf.
+    Partitions(&'a InsertPlan, HashMap<usize, Upserter<'a>>),
+}
+
+impl<'a> Upserters<'a> {
+    pub(super) fn of(plan: &'a InsertPlan) -> Option<Box<Upserters<'a>>> {
+        let upsert = plan.upsert.as_ref()?;
+        Some(Box::new(match plan.target.routing {
+            Some(_) => Upserters::Partitions(plan, HashMap::new()),
+            None => Upserters::Table(Upserter::new(upsert, &plan.target)),
+        }))
+    }
+
+    /// As [`Upserter::rows`].
+    pub(super) async fn rows(
+        &mut self,
+        rows: Vec<Row>,
+        changes: &mut Changes<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (plan, upserters) = match self {
+            Upserters::Table(upserter) => return upserter.rows(rows, changes, transaction).await,
+            Upserters::Partitions(plan, upserters) => (*plan, upserters),
+        };
+        let (run, leaves) = (changes.run, plan.target.routing.as_ref().map_or(&[][..], |routing| &routing.leaves));
+        let partitions = changes.partition_writer()?;
+        let mut routed =
+            rows.into_iter().map(|row| Ok((partitions.route(&row, run)?, row))).collect::<Result<Vec<_>, Error>>()?;
+        // Each run of rows for one leaf costs a round trip, but RETURNING and triggers show the order.
+        if !changes.returns() && !run.plan.effects.calls_volatile {
+            routed.sort_by_key(|(leaf, _)| *leaf);
+        }
+        for batch in routed.chunk_by_mut(|a, b| a.0 == b.0) {
+            let (index, leaf) = (batch[0].0, &leaves[batch[0].0]);
+            changes.partition_writer()?.enter(index, run);
+            let rows = batch.iter_mut().map(|(_, row)| leaf.to_leaf(std::mem::take(row))).collect();
+            let upserter =
+                upserters.entry(index).or_insert_with(|| Upserter::new(&plan.leaf_upserts[index], &leaf.target));
+            Box::pin(upserter.rows(rows, changes, transaction)).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Changes<'_> {
+    fn partition_writer(&mut self) -> Result<&mut PartitionWriter, Error> {
+        self.partitions.as_deref_mut().ok_or_else(|| Error::internal("a partitioned table was not prepared"))
+    }
+
+    /// The writer of the table, or of its current leaf.
+    pub(super) fn writer(&mut self) -> &mut RowWriter {
+        match &mut self.partitions {
+            Some(partitions) => &mut partitions.current.writer,
+            None => &mut self.writer,
+        }
+    }
+
+    /// The row triggers of the table, or of its current leaf.
+    pub(super) fn row_triggers(&self) -> Option<&Triggers> {
+        self.partitions.as_ref().map_or(&self.triggers, |partitions| &partitions.current.triggers).as_deref()
+    }
+
+    /// Whole rows of the current leaf, one after another, in the column order of the named table.
+    pub(in crate::exec) fn in_named_order(&self, rows: Row, count: usize) -> Row {
+        let Some(partitions) = &self.partitions else { return rows };
+        rows.chunks((rows.len() / count).max(1)).flat_map(|row| partitions.leaf().to_ancestor(row)).collect()
+    }
+
+    /// A whole row of the named table in the column order of the current leaf.
+    pub(in crate::exec) fn in_stored_order(&self, row: Row) -> Row {
+        match &self.partitions {
+            Some(partitions) => partitions.leaf().to_leaf(row),
+            None => row,
+        }
+    }
+
+    /// A row that the statement's query has found, for [`Changes::make`].
+    pub(in crate::exec) fn found(&self, access: &Access, key: Bytes, row: Row) -> Result<Found, Error> {
+        // The placement in a leaf is computed once the leaf is known.
+        let placement =
+            if self.partitions.is_some() { Placement::AllSlots } else { Placement::of_key(&access.table, &key)? };
+        Ok(Found { placement, key, row })
+    }
+
+    /// [`Changes::make`] for a partitioned table.
+    pub(super) async fn make_in_partition(
+        &mut self,
+        old: Option<Found>,
+        new: Option<Row>,
+        beside: Row,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let run = self.run;
+        let partitions = self.partition_writer()?;
+        let index = match &old {
+            Some(old) => partitions.leaf_of_key(&old.key)?,
+            None => partitions.route(new.as_deref().unwrap_or_default(), run)?,
+        };
+        partitions.enter(index, run);
+        let (leaf, target) = (partitions.leaf(), partitions.leaf().target.clone());
+        let in_leaf = |Found { key, row, .. }| {
+            Placement::of_key(&target.table, &key).map(|placement| Found { placement, key, row: leaf.to_leaf(row) })
+        };
+        let (old, mut new) = (old.map(in_leaf).transpose()?, new.map(|new| leaf.to_leaf(new)));
+        if !self.before_row(old.as_ref(), new.as_mut(), transaction).await? {
+            return Ok(());
+        }
+        if let Some(new) = &mut new {
+            self.check_policies(old.is_some(), new, transaction).await?;
+        }
+        match (old, new) {
+            (Some(old), Some(new)) if !target.partition_constraint.holds(&run.scope(), &new)? => {
+                Box::pin(self.move_row(old, new, beside, transaction)).await
+            }
+            (old, new) => self.write(old, new, beside, transaction).await,
+        }
+    }
+
+    /// Deletes an updated row from the current leaf, and inserts it into the one that its new key belongs to.
+    async fn move_row(
+        &mut self,
+        old: Found,
+        new: Row,
+        beside: Row,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (run, has_effects, new) = (self.run, self.has_effects, self.in_named_order(new, 1));
+        let destination = self.partition_writer()?.route(&new, run)?;
+        if !self.before_row(Some(&old), None, transaction).await? {
+            return Ok(());
+        }
+        self.note_change(&old.key, true, transaction)?;
+        let partitions = self.partition_writer()?;
+        partitions.current.writer.change(Some(&old), None, &run.context, transaction).await?;
+        if has_effects {
+            partitions.current.writer.write_held(transaction).await?;
+        }
+        partitions.after_row([Some(&old.row), None], run, transaction).await?;
+        let old = partitions.leaf().to_ancestor(&old.row);
+        partitions.enter(destination, run);
+        let mut new = partitions.leaf().to_leaf(new);
+        if !self.before_row(None, Some(&mut new), transaction).await? {
+            return Ok(());
+        }
+        self.check_policies(true, &mut new, transaction).await?;
+        self.moved_row = Some(old);
+        self.write(None, Some(new), beside, transaction).await
+    }
+
+    /// Queues the triggers for a row that has changed in the current leaf, and reorders it for the named table.
+    pub(super) async fn leave_partition(
+        &mut self,
+        old: Option<&mut Row>,
+        new: Option<&mut Row>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (run, moved, mut rows) = (self.run, self.moved_row.take(), [old, new]);
+        let partitions = self.partition_writer()?;
+        partitions.after_row(rows.each_ref().map(|row| row.as_deref().map(Vec::as_slice)), run, transaction).await?;
+        rows.iter_mut().flatten().for_each(|row| **row = partitions.leaf().to_ancestor(row));
+        let [old, new] = rows.each_ref().map(|row| row.as_deref().map(Vec::as_slice));
+        partitions.capture([old.or(moved.as_deref()), new], run)
+    }
+}
+
+fn is_own_change(storage: &Reader<'_>, key: &Bytes) -> Result<bool, Error> {
+    match storage {
+        Reader::Direct(transaction) => is_self_modified(&**transaction, key),
+        Reader::Metered(inner, _) => is_own_change(inner, key),
+        Reader::Batched(_) => Ok(false),
+    }
+}
+
+/// [`lock_seen`] for a partitioned table. A row that is gone may have moved to another partition, so that is 40001.
+pub(in crate::exec) async fn lock_in_partitions(
+    access: &Access,
+    lock: RowLock,
+    keys: &[Bytes],
+    seen: &[&[Value]],
+    run: &Run,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<bool>, Error> {
+    let mut by_storage = BTreeMap::<_, Vec<usize>>::new();
+    keys.iter().enumerate().for_each(|(at, key)| by_storage.entry(key::storage_id(key)).or_default().push(at));
+    let (leaves, mut are_there) = (run.context.catalog.descendants_of(&access.table), vec![false; keys.len()]);
+    for (storage_id, rows) in by_storage {
+        let leaf = leaves.iter().find(|leaf| Some(leaf.storage_id) == storage_id);
+        let leaf = *leaf.ok_or_else(|| Error::retry("a partition was changed by a concurrent transaction"))?;
+        let own = Access::everything(leaf.clone()).wanting(leaf.positions_of(&access.table)?);
+        let (own_keys, own_seen): (Vec<_>, Vec<_>) = rows.iter().map(|at| (keys[*at].clone(), seen[*at])).unzip();
+        let locked = Box::pin(lock_seen(&own, lock, &own_keys, &own_seen, run, storage)).await?;
+        for (at, is_there) in rows.into_iter().zip(locked) {
+            if !is_there && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[at])? {
+                return Err(Error::retry("could not serialize access due to concurrent update"));
+            }
+            are_there[at] = is_there;
+        }
+    }
+    Ok(are_there)
+}
