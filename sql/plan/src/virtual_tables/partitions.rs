@@ -65,6 +65,11 @@ fn as_index_keys(partitioning: &Partitioning) -> impl Iterator<Item = IndexKey> 
     })
 }
 
+/// 0 for an expression.
+fn column_number(key: IndexKey) -> Value {
+    number(key.column().map_or(0, |id| id + 1))
+}
+
 fn expressions(sources: &Sources<'_>, table: &Table, partitioning: &Partitioning) -> Option<String> {
     let texts = partitioning.keys.iter().filter_map(|key| match &key.source {
         Indexed::Expression(text) => Some(sources.show(table, text)),
@@ -81,10 +86,9 @@ system_table! {
         "partstrat" "char" = &partitioning.strategy.word()[..1];
         "partnatts" "int2" = number(partitioning.keys.len());
         "partdefid" "oid" = Value::Oid(partitioning.default_partition().unwrap_or(0));
-        "partattrs" "int2vector" =
-            vector(Extended::Int2Vector, as_index_keys(partitioning).map(|key| number(key.column().map_or(0, |id| id + 1))));
+        "partattrs" "int2vector" = vector(Extended::Int2Vector, as_index_keys(partitioning).map(column_number));
         "partclass" "oidvector" =
-            vector(Extended::OidVector, as_index_keys(partitioning).map(|key| Value::Oid(server::operator_class(&key))));
+            vector(Extended::OidVector, as_index_keys(partitioning).map(|it| Value::Oid(server::operator_class(&it))));
         "partcollation" "oidvector" =
             vector(Extended::OidVector, partitioning.keys.iter().map(|key| Value::Oid(types::collation(&key.ty))));
         "partexprs" "text" = expressions(sources, table, partitioning);

@@ -161,7 +161,8 @@ impl Editor<'_> {
                     let name = &table.name;
                     let message = if is_default {
                         format!(
-                            "updated partition constraint for default partition \"{name}\" would be violated by some row"
+                            "updated partition constraint for default partition \"{name}\" would be violated by \
+                             some row"
                         )
                     } else {
                         format!("partition constraint of relation \"{name}\" is violated by some row")
