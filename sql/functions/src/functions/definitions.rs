@@ -31,6 +31,7 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::bits::DEFINITIONS,
     super::enums::DEFINITIONS,
     super::extensions::DEFINITIONS,
+    super::hstore::DEFINITIONS,
     super::json::DEFINITIONS,
     super::jsonpath::DEFINITIONS,
     super::network::DEFINITIONS,
@@ -38,4 +39,5 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::ranges::DEFINITIONS,
     super::reg::DEFINITIONS,
     super::timetz::DEFINITIONS,
+    super::trigram::DEFINITIONS,
 ];

@@ -3,11 +3,13 @@
 pub mod bits;
 pub mod citext;
 pub mod enums;
+pub mod hstore;
 pub mod json;
 pub mod network;
 pub mod range;
 pub mod refcursor;
 pub mod reg;
+pub mod text_search;
 pub mod tid;
 pub mod timetz;
 
@@ -116,8 +118,10 @@ const CODECS: &[Codecs] = &[
     range::CODECS,
     reg::CODECS,
     citext::CODECS,
+    hstore::CODECS,
     tid::CODECS,
     refcursor::CODECS,
+    text_search::CODECS,
 ];
 
 /// The codec of an extended type or an enum.

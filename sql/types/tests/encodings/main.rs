@@ -5,10 +5,12 @@
 mod arrays;
 mod citext;
 mod enums;
+mod hstore;
 mod json;
 mod numeric;
 mod records;
 mod scalars;
+mod text_search;
 
 use std::hash::{BuildHasher, RandomState};
 
