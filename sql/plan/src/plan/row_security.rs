@@ -60,7 +60,10 @@ fn is_switched_off(context: &dyn EvalContext) -> bool {
 /// Whether policies hide rows of a table from the current user. The table may be an earlier version.
 pub(super) fn hides_rows(context: &dyn EvalContext, table: &Table) -> bool {
     let present = context.catalog().and_then(|catalog| catalog.table_by_id(table.id)).map_or(table, |it| &**it);
-    present.row_security && context.rights().ok().is_none_or(|rights| present.enforces_policies(&rights))
+    let hides =
+        |it: &Table| it.row_security && context.rights().ok().is_none_or(|rights| it.enforces_policies(&rights));
+    // A partition may be read through any of its ancestors.
+    hides(present) || context.catalog().is_some_and(|catalog| catalog.ancestors_of(present).any(|it| hides(it)))
 }
 
 /// The statistics of a table, without values if it [hides rows](hides_rows): estimates would reveal them.

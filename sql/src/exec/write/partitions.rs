@@ -24,6 +24,7 @@ use crate::storage::{IfLocked, Placement, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// ON CONFLICT of one statement.
+#[allow(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 pub(super) enum Upserters<'a> {
     Table(Upserter<'a>),
     /// By the index of the leaf.

@@ -98,7 +98,8 @@ impl Optimizer<'_, '_> {
             Source::Table(access) => {
                 let (wanted, mut access) = (access.columns.len(), (**access).clone());
                 let policies = access.take_policies();
-                let statistics = self.binder.statistics(&access.table);
+                // Those of a partitioned table describe its own, empty storage.
+                let statistics = self.binder.statistics(&access.table).filter(|_| !access.table.is_partitioned());
                 let mut columns = Vec::with_capacity(access.columns.len());
                 for position in &access.columns {
                     let column = &access.table.columns[*position];
