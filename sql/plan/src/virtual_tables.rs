@@ -14,6 +14,7 @@ mod dependencies;
 mod empty;
 mod indexes;
 mod information_schema;
+mod partitions;
 mod policies;
 mod procedures;
 mod relations;
@@ -218,6 +219,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         routines::TABLES,
         triggers::TABLES,
         policies::TABLES,
+        partitions::TABLES,
         views::TABLES,
         schemas::TABLES,
         server::TABLES,

@@ -5,6 +5,7 @@ mod input;
 use bytes::{BufMut, BytesMut};
 
 use self::input::CopyInput;
+use super::partition_writer::PartitionWriter;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::Triggers;
 use super::{Run, SelectStream, StatementEnd, evaluate};
@@ -32,6 +33,8 @@ pub struct CopyInState {
     /// Whether a default, a check or a trigger may run a VOLATILE routine, which must see the earlier rows.
     has_effects: bool,
     triggers: Option<Box<Triggers>>,
+    /// Takes the place of `writer` and `triggers` if the table is partitioned.
+    partitions: Option<Box<PartitionWriter>>,
     rows: u64,
     since_yield: usize,
 }
@@ -51,7 +54,9 @@ impl CopyInState {
         };
         let (calling, plain): (Vec<_>, Vec<_>) =
             (0..plan.defaults.len()).partition(|column| plan.defaults[*column].calls_routine());
-        let triggers = Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context);
+        let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], KeyCheck::Storage, run);
+        let triggers =
+            Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context).filter(|_| partitions.is_none());
         // A duplicate key must be reported before AFTER triggers fire.
         let check = if triggers.is_some() { KeyCheck::Statement } else { KeyCheck::Storage };
         let has_effects = plan.target.has_effects()
@@ -70,6 +75,7 @@ impl CopyInState {
             calling,
             has_effects,
             triggers,
+            partitions,
             rows: 0,
             since_yield: 0,
         })
@@ -115,12 +121,18 @@ impl CopyInState {
         }
         let (changed, mut end) = (self.writer.finish_part(&run.context, transaction).await?, StatementEnd::default());
         end.add_part(changed, self.triggers.take(), run, transaction).await?;
+        if let Some(partitions) = self.partitions {
+            Box::pin(partitions.finish(&mut end, run, transaction)).await?;
+        }
         end.finish(run, transaction).await?;
         Ok(self.rows)
     }
 
     /// Fires the BEFORE STATEMENT triggers on the first call.
     async fn begin(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        if let Some(partitions) = &mut self.partitions {
+            return Box::pin(partitions.begin(run, transaction)).await;
+        }
         match &mut self.triggers {
             Some(triggers) => Box::pin(triggers.begin(run, transaction)).await,
             None => Ok(()),
@@ -141,6 +153,11 @@ impl CopyInState {
         if let Some(filter) = &plan.filter
             && !Box::pin(evaluate::values(std::slice::from_ref(filter), row, run, transaction)).await?[0].is_true()?
         {
+            return Ok(());
+        }
+        if let Some(partitions) = &mut self.partitions {
+            let is_written = Box::pin(partitions.copy_row(std::mem::take(row), self.has_effects, run, transaction));
+            self.rows += u64::from(is_written.await?);
             return Ok(());
         }
         if let Some(triggers) = &self.triggers

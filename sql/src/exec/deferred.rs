@@ -170,7 +170,8 @@ pub(crate) async fn set_constraints(
         if deferred && named.iter().any(|constraint| constraint.timing() == Timing::NotDeferrable) {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("constraint \"{name}\" is not deferrable")));
         }
-        context.deferred().modes.by_id.extend(named.iter().map(|constraint| (constraint.id(), deferred)));
+        let ids = named.iter().flat_map(|constraint| catalog.with_inherited_constraints(constraint.id()));
+        context.deferred().modes.by_id.extend(ids.map(|id| (id, deferred)));
     }
     clear_doubts(false, context, transaction).await
 }

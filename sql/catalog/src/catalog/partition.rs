@@ -9,7 +9,7 @@ mod hash;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::{Catalog, Index, Table};
+use super::{Catalog, Index, Table, oids};
 use crate::error::Error;
 use crate::key;
 use crate::parse::ddl::{Indexed, PartitionBound, PartitionStrategy, RangeLimit};
@@ -221,6 +221,13 @@ impl Catalog {
             done += 1;
         }
         all
+    }
+
+    /// The id of a deferrable constraint, and those of its copies in partitions at all levels.
+    pub fn with_inherited_constraints(&self, id: u32) -> Vec<u32> {
+        let partitions = self.constraint(oids::constraint(id)).map(|(table, _)| self.partitions_of(table));
+        let copies = partitions.into_iter().flatten().filter_map(|partition| partition.inheritor_of(id));
+        copies.flat_map(|copy| self.with_inherited_constraints(copy)).chain([id]).collect()
     }
 
     /// The indexes that are attached to an index of a partitioned table, with their tables.

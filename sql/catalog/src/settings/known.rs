@@ -218,7 +218,10 @@ pub(super) static KNOWN: &[Known] = &[
     known("vacuum_cost_delay", "0", Kind::Text, ACCEPTED),
     known("work_mem", "65536", Kind::Text, ACCEPTED),
     known("xmloption", "content", Kind::Text, ACCEPTED),
-    // PostgreSQL's planner settings come last, so that they do not slow down the lookup of the others.
+    // Autovacuum and planner settings come last, so that they do not slow down the lookup of the others.
+    known("autovacuum_naptime", "1min", Kind::Fixed, ACCEPTED),
+    known("autovacuum_vacuum_scale_factor", "0.2", Kind::Fixed, ACCEPTED),
+    known("autovacuum_vacuum_threshold", "50", Kind::Fixed, ACCEPTED),
     known("constraint_exclusion", "partition", Kind::Word(&["partition", "on", "off"]), ACCEPTED),
     known("cpu_index_tuple_cost", "0.005", Kind::Real(0, i32::MAX), ACCEPTED),
     known("cpu_operator_cost", "0.0025", Kind::Real(0, i32::MAX), ACCEPTED),

@@ -16,7 +16,7 @@ use crate::value::Value;
 /// The name of the function from a table's storage id and a row's key to its `ctid`.
 const ROW_IDENTIFIER: &str = "row_identifier";
 
-fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> Typed {
+pub(super) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> Typed {
     let (arguments, types) = arguments.into_iter().unzip();
     let function =
         FunctionSig { volatility: Volatility::Stable, ..FunctionSig::new(name, types, result.clone(), body) };
@@ -41,18 +41,20 @@ fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Err
 impl Level {
     fn ctid(&mut self, relation: usize, table: &Table, position: Option<u32>) -> Typed {
         let mut row = vec![(Expr::Constant(Value::Oid(table.storage_id)), Type::Oid)];
-        for column in table.key_columns() {
+        for column in table.key_columns().iter().filter(|_| !table.needs_row_key()) {
             row.push((Expr::Column(self.place(relation, *column, position)), table.columns[*column].ty.base()));
         }
-        if table.primary_key.is_none() {
+        if table.needs_row_key() {
             self.relations[relation].named.iter().for_each(|named| named.note(0..table.columns.len()));
             row.push((Expr::Column(self.key_place(relation)), Type::Bytea));
         }
         stable_call(ROW_IDENTIFIER, row, Extended::Tid.ty(), Body::Code(identify))
     }
 
-    fn tableoid(&mut self, relation: usize) -> Typed {
-        let mut oid = Expr::Constant(Value::Oid(self.relations[relation].table));
+    /// `leaf` computes it from the whole row of a partitioned table.
+    fn tableoid(&mut self, relation: usize, leaf: Option<Expr>) -> Typed {
+        let mut oid = leaf.unwrap_or(Expr::Constant(Value::Oid(self.relations[relation].table)));
+        oid.map_columns(&mut |column| self.hidden_place(relation, column, None));
         if self.nullable.contains(&relation) {
             let branches = vec![(Expr::Column(self.presence_place(relation)), oid)];
             oid = Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) };
@@ -99,8 +101,17 @@ impl Binder<'_> {
         };
         let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
         match (name, table, &self.returned_xmax) {
-            ("tableoid", ..) => Ok(Some(level.tableoid(relation))),
-            ("ctid", Some(table), _) if table.primary_key.is_some() || !is_returning => {
+            // The present bounds need not be those of the snapshot.
+            ("tableoid", Some(table), _) if table.is_partitioned() && !self.pasts.is_empty() => {
+                let feature = "tableoid of a partitioned table with AS OF SYSTEM TIME";
+                Err(Error::unsupported(feature, "Use BEGIN AS OF SYSTEM TIME.").located(position))
+            }
+            ("tableoid", ..) => {
+                let leaf =
+                    table.filter(|table| table.is_partitioned()).map(|table| self.leaf_oid(table)).transpose()?;
+                Ok(Some(self.outer.get_mut(outer).unwrap_or(&mut self.level).tableoid(relation, leaf)))
+            }
+            ("ctid", Some(table), _) if !table.needs_row_key() || !is_returning => {
                 Ok(Some(level.ctid(relation, table, position)))
             }
             ("xmax", _, Some(xmax)) if is_returning && distance == 0 => Ok(Some(Typed::new(xmax.clone(), Type::Int64))),

@@ -1,6 +1,7 @@
 //! Constraints: `pg_constraint`, and what `information_schema` says of them.
 
 use super::information_schema::yes;
+use super::partitions::parent_constraint;
 use super::relations::number;
 use super::{Definition, Sources, array, system_table};
 use crate::catalog::{Catalog, Check, Constraint, Link, Role, Table, oids};
@@ -79,13 +80,15 @@ system_table! {
             Constraint::Key(index) => index.id,
             _ => link.map_or(0, |link| link.visible_index().0),
         });
-        "conparentid" "oid" = Value::Oid(0);
+        "conparentid" "oid" = Value::Oid(
+            parent_constraint(sources, table, &constraint).filter(|_| check_of(&constraint).is_none()).unwrap_or(0)
+        );
         "confrelid" "oid" by ReferencedOid = Value::Oid(link.map_or(0, |link| link.parent.id));
         "confupdtype" "char" = link.map_or(" ", |link| letter(link.key.on_update));
         "confdeltype" "char" = link.map_or(" ", |link| letter(link.key.on_delete));
         "confmatchtype" "char" = link.map_or(" ", |link| if link.key.match_full { "f" } else { "s" });
-        "conislocal" "bool" = true;
-        "coninhcount" "int4" = 0;
+        "conislocal" "bool" = parent_constraint(sources, table, &constraint).is_none();
+        "coninhcount" "int4" = i32::from(parent_constraint(sources, table, &constraint).is_some());
         "connoinherit" "bool" = check_of(&constraint).is_none();
         "conkey" "int2[]" = (!is_domain(sources, table)).then(|| column_numbers(&constraint.columns(table)));
         "confkey" "int2[]" = link.map(|link| column_numbers(&link.key.referenced));

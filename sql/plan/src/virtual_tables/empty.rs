@@ -36,15 +36,8 @@ pub(super) static TABLES: &[Definition] = &[
     ),
     catalog("pg_foreign_table", 3118, "ftrelid oid, ftserver oid, ftoptions text[]"),
     catalog("pg_group", 12010, "groname name, grosysid oid, grolist oid[]"),
-    catalog("pg_inherits", 2611, "inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool"),
     catalog("pg_init_privs", 3394, "objoid oid, classoid oid, objsubid int4, privtype char, initprivs text[]"),
     catalog("pg_largeobject_metadata", 2995, "oid oid, lomowner oid, lomacl text[]"),
-    catalog(
-        "pg_partitioned_table",
-        3350,
-        "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2[], partclass oid[], \
-         partcollation oid[], partexprs text",
-    ),
     catalog("pg_prepared_xacts", 12090, "transaction oid, gid text, prepared timestamptz, owner name, database name"),
     catalog(
         "pg_publication",

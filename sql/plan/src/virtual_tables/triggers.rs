@@ -50,7 +50,7 @@ system_table! {
     |(table, trigger)| {
         "oid" "oid" by Oid = Value::Oid(trigger.id);
         "tgrelid" "oid" by OwnerOid = Value::Oid(table.id);
-        "tgparentid" "oid" = Value::Oid(0);
+        "tgparentid" "oid" = Value::Oid(table.inherited_from(trigger.id).unwrap_or(0));
         "tgname" "name" = trigger.name.as_str();
         "tgfoid" "oid" = Value::Oid(trigger.function);
         "tgtype" "int2" = flags(trigger);

@@ -226,6 +226,8 @@ impl Editor<'_> {
     async fn alter_with_partitions(&mut self, id: u32, operations: Vec<&AlterOperation>) -> Result<(), Error> {
         let (catalog, mut old) = (self.catalog(), self.table(id));
         let partitions = catalog.descendants_of(&old);
+        let require_owner =
+            |editor: &Self, partition: &Table| editor.rights.require_owner(&partition.acl, "table", &partition.name);
         // Columns go from the partitions first, because their defaults may use a sequence that goes with the parent's.
         for operation in &operations {
             if let AlterOperation::DropColumn { name, cascade, .. } = operation
@@ -233,6 +235,7 @@ impl Editor<'_> {
             {
                 old.columns.remove(position);
                 for partition in partitions.iter().rev() {
+                    require_owner(self, partition)?;
                     self.drop_column(partition.id, name, *cascade).await?;
                 }
             }
@@ -240,6 +243,7 @@ impl Editor<'_> {
         self.alter_in_one_pass(id, operations.clone()).await?;
         let inherited = Vec::from_iter(operations.iter().filter_map(|it| self.inherited_operation(&old, it)));
         for partition in partitions.iter().filter(|_| !inherited.is_empty()) {
+            require_owner(self, partition)?;
             self.alter_in_one_pass(partition.id, inherited.iter().collect()).await?;
         }
         Ok(())
@@ -300,18 +304,20 @@ impl Editor<'_> {
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
         // The privilege on a partitioned table covers its partitions.
-        let (mut done, mut covered) = (0, Vec::new());
+        let (mut done, mut visited, mut covered) = (0, 0, Vec::new());
         while let Some(id) = ids.get(done) {
             let mut table = self.table(*id);
             if !covered.contains(id) {
                 self.rights.require(&table.acl, Privileges::TRUNCATE, ObjectKind::Table, &table.name)?;
             }
-            for partition in catalog.descendants_of(&table) {
+            let unvisited = Vec::from_iter(ids[visited..].iter().filter_map(|id| catalog.table_by_id(*id)));
+            for partition in unvisited.into_iter().flat_map(|table| catalog.descendants_of(table)) {
                 if !ids.contains(&partition.id) {
                     ids.push(partition.id);
                     covered.push(partition.id);
                 }
             }
+            visited = ids.len();
             for link in catalog.links_to(&table)? {
                 let child = &link.child.name;
                 if ids.contains(&link.child.id) {

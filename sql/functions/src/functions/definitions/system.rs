@@ -2,7 +2,9 @@
 
 use crate::functions::registry::definition::{Definition, function, typed};
 use crate::functions::sessions::{EXCLUSIVE, SESSION, SHARED, TRANSACTION};
-use crate::functions::{catalog, privileges, routines, sequences, sessions, sizes, system, user_types, views};
+use crate::functions::{
+    catalog, partitions, privileges, routines, sequences, sessions, sizes, system, user_types, views,
+};
 use crate::value::Value;
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -84,7 +86,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_get_triggerdef(oid, bool) -> text", routines::trigger_definition).reads_catalog(),
     function("pg_get_ruledef(oid) -> text", views::rule_definition).reads_catalog(),
     function("pg_get_ruledef(oid, bool) -> text", views::rule_definition).reads_catalog(),
-    function("pg_get_partkeydef(oid) -> text", catalog::nothing).stable(),
+    function("pg_get_partkeydef(oid) -> text", partitions::key_definition).reads_catalog(),
     function("pg_get_statisticsobjdef(oid) -> text", catalog::nothing).stable(),
     function("pg_get_statisticsobjdef_columns(oid) -> text", catalog::nothing).stable(),
     function("pg_get_serial_sequence(text, text) -> text", sequences::of_column).reads_catalog(),
@@ -155,9 +157,14 @@ pub(super) const LEVEL_3: &[Definition] = &[
     function("pg_get_function_sqlbody(oid) -> text", routines::sql_body).reads_catalog(),
     typed("pg_column_size(any) -> int4", sizes::column).stable(),
     typed("pg_get_keywords() -> setof (word text, catcode \"char\", catdesc text)", catalog::keywords).stable(),
-    // No table is a partition.
-    typed("pg_partition_ancestors(regclass) -> setof (relid regclass)", |_, function, _| Ok(function.set(Vec::new())))
-        .stable(),
+    typed("pg_partition_ancestors(regclass) -> setof (relid regclass)", partitions::ancestors).reads_catalog(),
+    typed(
+        "pg_partition_tree(regclass) -> setof (relid regclass, parentrelid regclass, isleaf bool, level int4)",
+        partitions::tree,
+    )
+    .reads_catalog(),
+    function("pg_partition_root(regclass) -> regclass", partitions::root).reads_catalog(),
+    function("pg_get_partition_constraintdef(oid) -> text", partitions::constraint_definition).reads_catalog(),
     function("pg_get_viewdef(text, bool) -> text", views::definition).reads_catalog(),
     function("pg_get_viewdef(oid, int4) -> text", views::definition).reads_catalog(),
     function("pg_relation_is_updatable(regclass, bool) -> int4", views::relation_is_updatable).reads_catalog(),

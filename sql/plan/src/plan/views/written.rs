@@ -235,7 +235,10 @@ impl Binder<'_> {
                 return Err(Error::internal("an updatable view does not select from one table"));
             };
             let name = binder.table_name(name)?;
-            let below = binder.table(&name)?;
+            let mut below = binder.table(&name)?;
+            if event != Some(TriggerEvent::Insert) {
+                below = crate::plan::partitions::as_named(below, &select.from[0].relation);
+            }
             let mut written = binder.resolve_view(&below, event)?;
             let (values, conditions) = binder.bind_layer(&mut written, select, &name, alias)?;
             let position = |id: &Option<usize>| written.layers[0].positions[below.position((*id)?)];

@@ -45,6 +45,20 @@ pub(super) fn require_same_columns(parent: &Table, child: &Table) -> Result<(), 
 }
 
 impl Editor<'_> {
+    /// 42804 unless the generated columns of a table that is to be attached are computed as the parent's.
+    pub(super) fn require_same_generation(&self, parent: &Table, child: &Table) -> Result<(), Error> {
+        for column in &parent.columns {
+            let own = &child.columns[child.find_column(&column.name)?];
+            let Some(texts) = column.generation().zip(own.generation()) else { continue };
+            let [first, second] = [texts.0, texts.1].map(|text| format!("({text}) IS NULL"));
+            if !self.context.binder().is_same_condition(child, [&first, &second]) {
+                let message = format!("column \"{}\" in child table has a conflicting generation expression", own.name);
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+        }
+        Ok(())
+    }
+
     /// A column of a partitioned table as a partition gets it. Identity stays with the parent.
     fn inherited_column(&self, column: &Column) -> ColumnDefinition {
         let text = column.default.as_ref().filter(|_| !column.is_identity());

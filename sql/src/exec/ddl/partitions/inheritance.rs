@@ -12,21 +12,28 @@ use crate::catalog::{
 };
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
-use crate::parse::ddl::{AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, Timing};
+use crate::parse::ddl::{
+    Action, AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, Timing, TriggerEvent,
+};
+use crate::parse::privileges::{ObjectKind, Privileges};
 
 /// How a statement asks for its changes to be passed on.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Scope {
     only: bool,
     cascade: bool,
+    /// It names the table, and does not merely follow a change of another object.
+    is_direct: bool,
 }
 
 impl Scope {
     fn of(change: &Change) -> Scope {
         match change {
-            Change::CreateIndex { only, .. } => Scope { only: *only, cascade: false },
-            Change::Drop { cascade, .. } => Scope { only: false, cascade: *cascade },
+            Change::CreateIndex { only, .. } => Scope { only: *only, ..Scope::default() },
+            Change::Drop { cascade, .. } => Scope { cascade: *cascade, ..Scope::default() },
+            Change::Trigger { .. } => Scope { is_direct: true, ..Scope::default() },
             Change::AlterTable { operations, .. } => Scope {
+                is_direct: true,
                 only: matches!(operations[..], [AlterOperation::Partition(PartitionAction::Only), ..]),
                 cascade: operations.iter().any(|it| matches!(it, AlterOperation::DropConstraint { cascade: true, .. })),
             },
@@ -136,6 +143,16 @@ fn admit_parts(table: &Table) -> Result<(), Error> {
         return Err(unsupported(&format!("\"{}\" is a partitioned table", table.name))
             .with_detail("ROW triggers with transition tables are not supported on partitioned tables."));
     }
+    // Referential actions change the leaves one by one, so the table's own transition tables would stay empty.
+    let acts = |action| !matches!(action, Action::Refuse | Action::Restrict);
+    let collects =
+        |it: &Trigger| (it.old_table.is_some() || it.new_table.is_some()) && it.events != [TriggerEvent::Insert];
+    if table.triggers.iter().any(collects)
+        && table.foreign_keys.iter().any(|it| acts(it.on_update) || acts(it.on_delete))
+    {
+        let feature = "a foreign key action together with UPDATE or DELETE transition tables on a partitioned table";
+        return Err(Error::unsupported(feature, "Use a row trigger instead."));
+    }
     if table.foreign_keys.iter().any(|key| !key.valid) {
         return Err(wrong_type(format!("cannot add NOT VALID foreign key on partitioned table \"{}\"", table.name))
             .with_detail("This feature is not yet supported on partitioned tables."));
@@ -176,9 +193,10 @@ impl Editor<'_> {
     async fn pass_on(&mut self, old: Option<&Table>, id: u32, scope: Scope) -> Result<(), Error> {
         let table = self.table(id);
         admit_parts(&table)?;
-        if old
-            .is_some_and(|old| old.columns == table.columns && Inheritable::all_of(old) == Inheritable::all_of(&table))
-        {
+        if old.is_some_and(|old| {
+            (&old.columns, &old.disabled_foreign_keys) == (&table.columns, &table.disabled_foreign_keys)
+                && Inheritable::all_of(old) == Inheritable::all_of(&table)
+        }) {
             return Ok(());
         }
         for partition in table.partitions() {
@@ -215,19 +233,43 @@ impl Editor<'_> {
                 (part, _) => part.is_some(),
             };
             if !stays {
+                if scope.is_direct {
+                    self.rights.require_owner(&before.acl, "table", &before.name)?;
+                }
                 self.drop_inherited(id, own, scope).await?;
             }
         }
         for part in &parts {
             match (self.table(id).inheritor_of(part.id()), earlier(part)) {
                 (Some(own), Some(was)) if was != *part => {
+                    if scope.is_direct && !matches!(part, Inheritable::Index(_)) {
+                        self.require_right_to_change(&before, part)?;
+                    }
                     self.follow_change(parent, id, own, [&was, part], scope).await?
                 }
                 (None, None) => self.add_inherited(parent, id, part, scope).await?,
                 _ => {}
             }
         }
+        if !scope.only && old.is_some_and(|old| old.disabled_foreign_keys != parent.disabled_foreign_keys) {
+            let mut child = self.table(id);
+            child.disabled_foreign_keys.retain(|key| before.inherited_from(*key).is_none());
+            child
+                .disabled_foreign_keys
+                .extend(parent.disabled_foreign_keys.iter().filter_map(|it| before.inheritor_of(*it)));
+            self.save(child)?;
+        }
         self.pass_on(Some(&before), id, scope).await
+    }
+
+    /// A partition may belong to another role than its parent.
+    fn require_right_to_change(&self, child: &Table, part: &Inheritable) -> Result<(), Error> {
+        match part {
+            Inheritable::Trigger(_) => {
+                self.rights.require(&child.acl, Privileges::TRIGGER, ObjectKind::Table, &child.name)
+            }
+            _ => self.rights.require_owner(&child.acl, "table", &child.name),
+        }
     }
 
     pub(super) fn link_part(&mut self, table: u32, own: u32, source: u32) -> Result<(), Error> {
@@ -276,6 +318,9 @@ impl Editor<'_> {
     /// Links an equal part of the partition to `part`, or else creates one.
     async fn add_inherited(&mut self, parent: &Table, id: u32, part: &Inheritable, scope: Scope) -> Result<(), Error> {
         let child = self.table(id);
+        if !scope.only {
+            self.require_right_to_change(&child, part)?;
+        }
         let own = match part {
             Inheritable::Index(_) if scope.only => return Ok(()),
             Inheritable::Check(_) if scope.only => {
