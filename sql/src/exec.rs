@@ -24,6 +24,7 @@ mod merge;
 mod old_rows;
 mod operator;
 pub(crate) mod orphans;
+mod partition_writer;
 mod parts;
 mod profile;
 mod pushdown;

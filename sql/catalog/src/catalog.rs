@@ -20,6 +20,7 @@ mod lookup;
 mod object;
 pub mod oids;
 mod outdated;
+mod partition;
 mod pinned;
 mod policy;
 mod roles;
@@ -52,6 +53,7 @@ pub use keys::show_values;
 pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};
 pub use outdated::{OutdatedKind, OutdatedObject};
+pub use partition::{BoundValue, Partition, PartitionKey, PartitionParent, Partitioning, range_end};
 pub use pinned::{PinnedColumn, PinnedLiteral, PinnedName, PinnedNames};
 pub use policy::{Policy, PolicyCondition};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
@@ -168,6 +170,12 @@ pub struct Table {
     /// The dependency edges that only binding reveals, by the part that they start at. See [`Table::set_uses`].
     #[serde(skip)]
     pub uses: Vec<(Part, Address)>,
+    /// Its key and its partitions, if it is partitioned.
+    #[serde(skip)]
+    pub partitioning: Option<Arc<Partitioning>>,
+    /// Set if it is a partition.
+    #[serde(skip)]
+    pub parent: Option<PartitionParent>,
 }
 
 /// A primary key.

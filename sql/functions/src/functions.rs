@@ -34,6 +34,7 @@ mod network;
 mod numeric_format;
 mod operators;
 mod ordered_set;
+mod partitions;
 mod pattern;
 mod privileges;
 mod ranges;

@@ -20,6 +20,7 @@ pub mod name_scope;
 pub mod names;
 pub mod needs;
 pub mod operator;
+pub mod partitions;
 pub mod parts;
 pub mod past;
 pub mod portable;
@@ -283,10 +284,11 @@ impl Plan {
         let call = if let Statement::Call(call) = statement { Some(binder.bind_call_statement(call)?) } else { None };
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
-        let executor = optimizer.executor;
+        let (executor, scanned_partitions) = (optimizer.executor, optimizer.scanned_partitions);
         let table_query = create_as::finish(&mut binder, statement, table_query);
         let columns = call.as_ref().map_or_else(|| body.columns(), |(call, _)| call_columns(call));
         let nested = scope.map(|scope| binder.nested_plan(&body, scope).map(Box::new)).transpose()?;
+        binder.use_partitions(&body, &scanned_partitions);
         let effects = Effects::of(&body, &binder);
         Ok(Plan {
             body,

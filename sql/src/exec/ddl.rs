@@ -15,6 +15,7 @@ mod extensions;
 mod indexes;
 mod locks;
 mod names;
+mod partitions;
 mod policies;
 mod privileges;
 mod rewrite;
@@ -69,7 +70,7 @@ pub(crate) async fn run(
     }
     match &ddl.change {
         Change::CreateTable(create) => editor.create_table(create).await?,
-        Change::CreateIndex { table, name, if_not_exists, index } => {
+        Change::CreateIndex { table, name, if_not_exists, index, .. } => {
             editor.create_index(table, name.as_deref(), *if_not_exists, index).await?
         }
         Change::CreateSequence { name, if_not_exists, options } => {
@@ -83,8 +84,8 @@ pub(crate) async fn run(
         Change::Drop { kind, names, if_exists, cascade } => {
             editor.drop_relations(*kind, names, *if_exists, *cascade)?
         }
-        Change::Truncate { names, restart_identity, cascade } => {
-            editor.truncate(names, *restart_identity, *cascade).await?
+        Change::Truncate { names, only, restart_identity, cascade } => {
+            editor.truncate(names, only, *restart_identity, *cascade).await?
         }
         Change::Reindex(name) => editor.reindex(name).await?,
         Change::Analyze(names) => editor.analyze(names).await?,
@@ -105,6 +106,7 @@ pub(crate) async fn run(
         Change::CreateView(create) => Box::pin(editor.create_view(create)).await?,
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }
+    Box::pin(editor.maintain_partitions(ddl, &before)).await?;
     editor.refuse_pending_events(ddl, &before)?;
     editor.publish().await?;
     Ok(editor.build)

@@ -19,7 +19,7 @@ use crate::value::{Row, Value};
 
 /// The key of a whole `row`. If the table has no primary key, the query has returned it as `row_key`.
 pub(super) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>) -> Result<Bytes, Error> {
-    match (&table.primary_key, row_key) {
+    match (table.primary_key.as_ref().filter(|_| !table.is_partitioned()), row_key) {
         (Some(_), _) => table.key_of(row),
         (None, Some(Value::Bytes(key))) => Ok(Bytes::copy_from_slice(key)),
         (None, _) => Err(Error::internal("a row without a primary key came without its key")),
@@ -39,6 +39,9 @@ pub(super) async fn lock_seen(
     storage: &mut Reader<'_>,
 ) -> Result<Vec<bool>, Error> {
     let table = &access.table;
+    if table.is_partitioned() {
+        return Box::pin(super::write::lock_in_partitions(access, lock, keys, seen, run, storage)).await;
+    }
     let mut wanted =
         keys.iter().map(|key| Ok((Placement::of_key(table, key)?, key.clone()))).collect::<Result<Vec<_>, Error>>()?;
     wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
@@ -107,8 +110,12 @@ pub(crate) async fn lock_tables(
     run: &Run,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
+    let (catalog, mut tables) = (&run.context.catalog, Vec::new());
     for name in &statement.tables {
-        let table = find_table(&run.context.catalog, &run.context, name)?;
+        let table = find_table(catalog, &run.context, name)?;
+        tables.extend([table].into_iter().chain(catalog.descendants_of(table)));
+    }
+    for table in tables {
         if table.is_temporary() {
             continue;
         }

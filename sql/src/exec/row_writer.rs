@@ -251,7 +251,7 @@ impl RowWriter {
                 return Err(violation(&target.table, check, row));
             }
         }
-        Ok(())
+        target.check_partition(&scope, row)
     }
 
     async fn change_twin(
@@ -448,7 +448,7 @@ pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) ->
             return Err(violation(&target.table, check, row));
         }
     }
-    Ok(())
+    target.check_partition(scope, row)
 }
 
 fn generate(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {

@@ -90,8 +90,9 @@ impl<'a> Upserter<'a> {
                 (Some(_), true, _) => return Err(second_time()),
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
-                    let both: Row = old.row.iter().cloned().chain(row).collect();
-                    let Some(mut new) = self.updated(new_row, &both, changes, transaction).await? else { continue };
+                    let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
+                    let Some(new) = self.updated(new_row, &both, changes, transaction).await? else { continue };
+                    let mut new = changes.in_stored_order(new);
                     if changes.has_triggers()
                         && !Box::pin(changes.before_row(Some(&old), Some(&mut new), transaction)).await?
                     {

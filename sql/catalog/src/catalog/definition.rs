@@ -55,10 +55,11 @@ pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: 
         format!("{shown}{class}{order}")
     });
     format!(
-        "CREATE {}{}INDEX {} ON {} USING btree ({}){}{}{}",
+        "CREATE {}{}INDEX {} ON {}{} USING btree ({}){}{}{}",
         word(index.global, "GLOBAL "),
         word(index.unique, "UNIQUE "),
         quote_ident(&index.name),
+        word(table.is_partitioned(), "ONLY "),
         table_name(table, omits_schema),
         parts.collect::<Vec<_>>().join(", "),
         listed(" INCLUDE", table, &index.include),

@@ -94,6 +94,7 @@ impl Table {
             (keys().any(|ty| ty.element().is_some()), "an array in a key or index"),
             (self.columns.iter().any(|column| column.collation.is_some()), "an ICU collation"),
             (self.view.is_some(), "a view"),
+            (self.partitioning.is_some() || self.parent.is_some(), "a partitioned table"),
             (!self.triggers.is_empty() || !self.disabled_foreign_keys.is_empty(), "a trigger"),
             (!self.policies.is_empty() || self.row_security || self.forces_row_security, "row-level security"),
             (!self.uses.is_empty(), "a call of a user-defined function"),

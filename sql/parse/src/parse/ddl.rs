@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
 
 mod comment;
+mod partition;
 mod policy;
 mod routine;
 mod schema;
@@ -8,6 +9,7 @@ mod trigger;
 mod types;
 mod view;
 
+pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
 pub use routine::{
     CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType, RoutineAction, RoutineBody,
@@ -45,6 +47,7 @@ pub enum Change {
         name: Option<String>,
         if_not_exists: bool,
         index: IndexDefinition,
+        only: bool,
     },
     CreateSequence {
         name: TableName,
@@ -74,6 +77,8 @@ pub enum Change {
     },
     Truncate {
         names: Vec<TableName>,
+        /// The indexes of the names that follow the word ONLY.
+        only: Vec<usize>,
         restart_identity: bool,
         cascade: bool,
     },
@@ -177,6 +182,8 @@ pub struct CreateTable {
     /// Those written at columns too.
     pub constraints: Vec<ConstraintDefinition>,
     pub distribute_by: Option<DistributeBy>,
+    pub partition_by: Option<PartitionBy>,
+    pub partition_of: Option<Box<PartitionOf>>,
     pub likes: Vec<Like>,
     pub on_commit: Option<OnCommit>,
     /// For CREATE TABLE AS and SELECT INTO, which define no columns of their own.
@@ -387,6 +394,7 @@ pub enum AlterOperation {
     EnableRowSecurity(bool),
     ForceRowSecurity(bool),
     SetViewOptions(Vec<ViewOption>),
+    Partition(PartitionAction),
     /// A storage option, which has no effect. The column that it names must exist.
     Ignored {
         column: Option<String>,

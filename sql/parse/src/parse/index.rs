@@ -16,7 +16,7 @@ impl Reader<'_> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let name = (if_not_exists || !self.sees("ON")).then(|| self.identifier()).transpose()?;
         self.expect_word("ON")?;
-        self.word("ONLY");
+        let only = self.word("ONLY");
         let table = self.table_name()?;
         if self.word("USING") {
             let method = self.identifier()?;
@@ -31,7 +31,11 @@ impl Reader<'_> {
         self.storage_parameters()?;
         self.tablespace(&["TABLESPACE"])?;
         let index = IndexDefinition { unique, nulls_not_distinct, global, keys, include, predicate: self.predicate()? };
-        Ok(Ddl { tag: "CREATE INDEX", concurrently, change: Change::CreateIndex { table, name, if_not_exists, index } })
+        Ok(Ddl {
+            tag: "CREATE INDEX",
+            concurrently,
+            change: Change::CreateIndex { table, name, if_not_exists, index, only },
+        })
     }
 
     pub(super) fn index_elements(&mut self) -> Result<Vec<IndexElement>, Stop> {

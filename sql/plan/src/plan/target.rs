@@ -9,6 +9,7 @@ use super::binder::{Binder, Typed};
 use super::expression::{Comparison, Expr, Scope};
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
+use super::partitions::{PartitionConstraint, Routing};
 use super::triggers::BoundTriggers;
 use crate::cast::{Cast, CastContext};
 use crate::catalog::{Column, Index, Table, entry_value};
@@ -42,6 +43,9 @@ pub struct Target {
     pub calls_routines: bool,
     /// `None` if it has no triggers.
     pub triggers: Option<Box<BoundTriggers>>,
+    pub partition_constraint: PartitionConstraint,
+    /// Set if the statement writes the partitions of the table.
+    pub routing: Option<Arc<Routing>>,
 }
 
 /// Makes the rows of a table's [`crate::catalog::Successor`].
@@ -261,6 +265,8 @@ impl<'a> Binder<'a> {
             domain_checks,
             generated,
             triggers,
+            partition_constraint: self.partition_constraint(&table)?,
+            routing: None,
             table,
         }))
     }

@@ -46,7 +46,7 @@ system_table! {
         "indisexclusion" "bool" = false;
         "indimmediate" "bool" = index.timing == Timing::NotDeferrable;
         "indisclustered" "bool" = false;
-        "indisvalid" "bool" = !index.building;
+        "indisvalid" "bool" = !index.building && sources.catalog.is_index_complete(table, index.id);
         "indcheckxmin" "bool" = false;
         "indisready" "bool" = true;
         "indislive" "bool" = true;

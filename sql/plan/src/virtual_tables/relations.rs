@@ -1,7 +1,7 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
 use super::statistics::RelationSize;
-use super::{Definition, Sources, collations, system_table, types};
+use super::{Definition, Sources, collations, partitions, system_table, types};
 use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, View, oids, system_schema};
 use crate::parse::ddl::{Generated, RelationKind};
 use crate::parse::privileges::ObjectKind;
@@ -43,7 +43,7 @@ impl Relation<'_> {
     fn method(&self) -> u32 {
         match self.kind {
             "r" | "m" => oids::HEAP,
-            "i" => oids::BTREE,
+            "i" | "I" => oids::BTREE,
             _ => 0,
         }
     }
@@ -75,6 +75,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         let (kind, storage) = match table.kind() {
             RelationKind::View => ("v", 0),
             RelationKind::MaterializedView => ("m", table.storage_id),
+            _ if table.is_partitioned() => ("p", 0),
             _ => ("r", table.storage_id),
         };
         found.push(Relation {
@@ -90,7 +91,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
                 &table.schema,
                 index.id,
                 &index.name,
-                "i",
+                if table.is_partitioned() { "I" } else { "i" },
                 index.keys.len() + index.include.len(),
                 oids::index(index.storage_id),
             )
@@ -145,22 +146,23 @@ system_table! {
         "relchecks" "int2" = number(relation.table.map_or(0, |table| table.checks.len()));
         "relhasrules" "bool" = matches!(relation.kind, "v" | "m");
         "relhastriggers" "bool" = relation.table.is_some_and(has_triggers);
-        "relhassubclass" "bool" = false;
+        "relhassubclass" "bool" = partitions::has_partitions(sources, relation.oid);
         "relrowsecurity" "bool" = relation.table.is_some_and(|table| table.row_security);
         "relforcerowsecurity" "bool" = relation.table.is_some_and(|table| table.forces_row_security);
         "relispopulated" "bool" = relation.kind != "m" || relation.view().is_some_and(|view| view.is_populated);
         "relreplident" "char" = if relation.table.is_some_and(Table::has_storage) { "d" } else { "n" };
-        "relispartition" "bool" = false;
+        "relispartition" "bool" = partitions::is_partition(sources, relation.oid);
         "relrewrite" "oid" = Value::Oid(0);
         "relfrozenxid" "oid" = Value::Oid(0);
         "relminmxid" "oid" = Value::Oid(0);
         "relacl" "text[]" = match relation.kind {
-            "r" | "v" | "m" => sources.acl_items(relation.acl, Ok(ObjectKind::Table)),
+            "r" | "p" | "v" | "m" => sources.acl_items(relation.acl, Ok(ObjectKind::Table)),
             "S" => sources.acl_items(relation.acl, Ok(ObjectKind::Sequence)),
             _ => Value::Null,
         };
         "reloptions" "text[]" = super::text_array(relation.view().map(View::options).unwrap_or_default());
-        "relpartbound" "text" = Value::Null;
+        "relpartbound" "text" =
+            relation.table.and_then(|table| sources.catalog.partition_bound_text(table, sources.context.format()));
     }
 }
 
@@ -236,8 +238,9 @@ system_table! {
         };
         "attgenerated" "char" = attribute.column.and_then(Column::generation).map_or("", |_| "s");
         "attisdropped" "bool" = attribute.is_dropped;
-        "attislocal" "bool" = true;
-        "attinhcount" "int4" = 0;
+        "attislocal" "bool" = !(attribute.column.is_some() && partitions::is_partition(sources, attribute.relation));
+        "attinhcount" "int4" =
+            i32::from(attribute.column.is_some() && partitions::is_partition(sources, attribute.relation));
         "attcollation" "oid" = Value::Oid(attribute.column.and_then(|column| column.collation.as_deref()).map_or(types::collation(&attribute.ty), collations::oid));
         "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
             sources.acl_items(Some(&table.acl), Err(attribute.number - 1))

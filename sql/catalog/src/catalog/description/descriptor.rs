@@ -1,6 +1,7 @@
 //! The descriptor: the extensible stored form of every kind of object, from feature level 3 on.
 
 mod messages;
+mod partitions;
 mod routines;
 
 use prost::Message as _;
@@ -265,6 +266,8 @@ fn table_message(table: &Table) -> messages::Table {
         forces_row_security: table.forces_row_security,
         disabled_foreign_keys: table.disabled_foreign_keys.clone(),
         uses: table.uses.iter().map(routines::edge_message).collect(),
+        partitioning: table.partitioning.as_deref().map(partitions::partitioning_message),
+        parent: table.parent.as_ref().map(partitions::parent_message),
     }
 }
 
@@ -313,6 +316,8 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         forces_row_security: stored.forces_row_security,
         disabled_foreign_keys: stored.disabled_foreign_keys,
         uses: read_all(stored.uses, routines::read_edge)?,
+        partitioning: stored.partitioning.map(partitions::read_partitioning).transpose()?.map(Into::into),
+        parent: stored.parent.map(partitions::read_parent),
         ..Table::new(0, "")
     })
 }

@@ -3,6 +3,7 @@
 //! A tag is never reused. A new field gets a new tag, and its default must mean what rows without it meant. A new kind
 //! of object gets a new variant of [`Body`]. Fields of type `bytes` hold a small enum or a type in postcard.
 
+use super::partitions::{ParentMessage, PartitioningMessage};
 use super::routines::{EdgeMessage, PolicyMessage, RoutineMessage, TriggerMessage, ViewMessage};
 
 /// The properties of every object, and the body of its kind.
@@ -158,6 +159,10 @@ pub(super) struct Table {
     pub uses: Vec<EdgeMessage>,
     #[prost(uint32, repeated, tag = "20")]
     pub disabled_foreign_keys: Vec<u32>,
+    #[prost(message, optional, tag = "21")]
+    pub partitioning: Option<PartitioningMessage>,
+    #[prost(message, optional, tag = "22")]
+    pub parent: Option<ParentMessage>,
 }
 
 /// A column. Its type is in the table's layout.
