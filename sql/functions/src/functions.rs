@@ -37,6 +37,7 @@ mod numeric_format;
 mod operator_list;
 mod operators;
 mod ordered_set;
+mod partitions;
 mod pattern;
 mod privileges;
 mod ranges;

@@ -19,6 +19,7 @@ mod indexes;
 mod information_schema;
 mod markers;
 mod operators;
+mod partitions;
 mod policies;
 mod procedures;
 mod relations;
@@ -246,6 +247,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         routines::TABLES,
         triggers::TABLES,
         policies::TABLES,
+        partitions::TABLES,
         views::TABLES,
         schemas::TABLES,
         server::TABLES,

@@ -92,14 +92,15 @@ impl<'a> Upserter<'a> {
                 (Some(_), true, _) => return Err(second_time()),
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
-                    let both: Row = old.row.iter().cloned().chain(row).collect();
-                    let Some(mut new) = self.updated(new_row, &both, changes, transaction).await? else {
+                    let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
+                    let Some(new) = self.updated(new_row, &both, changes, transaction).await? else {
                         // The lock may have been skipped, and its holder may be about to make the condition true.
                         if is_weak && transaction.is_optimistic() {
                             transaction.get(&[(old.placement, old.key)], ReadMode::EXCLUSIVE).await?;
                         }
                         continue;
                     };
+                    let mut new = changes.in_stored_order(new);
                     if changes.has_triggers()
                         && !Box::pin(changes.before_row(Some(&old), Some(&mut new), transaction)).await?
                     {
