@@ -128,5 +128,8 @@ pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStat
 
 /// Samples an index. `None` if it has too few entries to predict later ones.
 pub(crate) async fn index_statistics(index: &Index, source: &mut dyn Source) -> Result<Option<Statistics>, Error> {
+    if index.is_inverted() {
+        return Ok(None);
+    }
     estimate::of_index(index, &walk::sample(index.storage_id, source).await?)
 }

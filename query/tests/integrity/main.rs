@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
 mod ddl;
+mod inverted;
 mod pace;
 mod races;
 mod rows_read;

@@ -97,7 +97,7 @@ const STATEMENTS: &[(u64, &str)] = &[
 ];
 
 /// The rows that a statement reads from storage, and its plan.
-async fn analyze(session: &mut Session, sql: &str) -> (u64, String) {
+pub(super) async fn analyze(session: &mut Session, sql: &str) -> (u64, String) {
     let rows = run(session, &format!("EXPLAIN (ANALYZE, TIMING OFF, SUMMARY OFF) {sql}")).await.expect(sql);
     let plan = rows.iter().map(|row| row[0].as_str().unwrap()).collect::<Vec<_>>().join("\n");
     let (_, reads) = plan.split_once("Storage Reads: rows=").unwrap();

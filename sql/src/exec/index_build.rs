@@ -206,12 +206,12 @@ async fn add_entries(
     let mut entries = Vec::with_capacity(rows.len());
     for found in fetch(&Access::whole_rows(table.clone()), rows, ReadMode::EXCLUSIVE, transaction).await? {
         for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
-            entries.extend(bound.entry(table, &scope, &found.key, &found.row)?);
+            entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
         }
         if let Some(twins) = &target.twins {
             let (record, row) = twin(twins, (&found.key, &found.row), context)?;
             for bound in &twins.target.indexes {
-                entries.extend(bound.entry(&twins.target.table, &scope, &record.key, &row)?);
+                entries.extend(bound.entries(&twins.target.table, &scope, &record.key, &row)?);
             }
             entries.push(record);
         }

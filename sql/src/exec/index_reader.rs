@@ -1,10 +1,13 @@
 //! Reading through an index: its entries, and the rows that they name or stand for.
 
+mod term_search;
+
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::term_search::{Candidates, TermSearch};
 use super::Frame;
 use super::reader::{KEYS_AT_ONCE, RangeReader, Reader};
 use super::source::{Found, read_rows};
@@ -109,13 +112,32 @@ fn is_row(table: &Table, entry: &StoredRow) -> bool {
     key::storage_id(&entry.key) == Some(table.storage_id)
 }
 
+/// A row that an index has led to.
+enum Hit {
+    /// An entry, or the row itself.
+    Stored(StoredRow),
+    /// The row's key.
+    Key(Bytes),
+}
+
+impl Hit {
+    fn row(&self, table: &Table) -> Result<(Placement, Bytes), Error> {
+        match self {
+            Hit::Stored(entry) => row_named(table, entry),
+            Hit::Key(key) => Ok((Placement::of_key(table, key)?, key.clone())),
+        }
+    }
+}
+
 /// Reads by [`Path::Index`] or [`Path::Union`].
 pub(super) struct IndexReader {
     /// The index, if its entries hold all columns that are wanted.
     covering: Option<Arc<IndexPath>>,
+    /// The searches of inverted indexes, which come before the `entries`.
+    searches: Vec<TermSearch>,
     entries: Entries,
-    /// Entries whose rows were not asked for yet.
-    waiting: std::vec::IntoIter<StoredRow>,
+    /// Hits whose rows were not asked for yet.
+    waiting: std::vec::IntoIter<Hit>,
     /// For a union: the keys of the rows so far.
     seen: Option<HashSet<Bytes>>,
     /// So many rows are fetched next.
@@ -133,24 +155,28 @@ impl IndexReader {
         repeatable: bool,
     ) -> Result<IndexReader, Error> {
         let scope = &run.scope();
-        let (spans, covering, short) = match &access.path {
-            Path::Index(path) => (path.spans(&access.table, scope)?, path.covering.then(|| path.clone()), path.short),
-            Path::Union(paths) => {
-                let mut spans = Vec::new();
-                for path in paths.iter() {
-                    spans.extend(path.spans(&access.table, scope)?);
-                }
-                spans.sort_by_key(|span| !span.single);
-                (spans, None, paths.iter().all(|path| path.short))
-            }
+        let (paths, covering) = match &access.path {
+            Path::Index(path) => (std::slice::from_ref(&**path), path.covering.then(|| path.clone())),
+            Path::Union(paths) => (&paths[..], None),
             Path::Keys(_) | Path::Range(_) => return Err(Error::internal("an access path has no index")),
         };
+        let (mut spans, mut searches, short) = (Vec::new(), Vec::new(), paths.iter().all(|path| path.short));
+        for path in paths {
+            match path.term_query(scope)? {
+                Some(query) => searches.push(TermSearch::new(query, Placement::of_all(&access.table))),
+                None if spans.is_empty() => spans = path.spans(&access.table, scope)?,
+                None => spans.extend(path.spans(&access.table, scope)?),
+            }
+        }
+        if paths.len() > 1 {
+            spans.sort_by_key(|span| !span.single);
+        }
         // Rows that are likely to fail the filter are not locked before it is checked.
         // At READ COMMITTED none are, because a row must match before a lock wait as well as after it.
         let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison)
             && run.context.settings.isolation() != Isolation::ReadCommitted;
-        let lock =
-            access.lock.filter(|_| (limit.is_none() && is_exact) || matches!(spans[..], [Span { single: true, .. }]));
+        let is_single = matches!(spans[..], [Span { single: true, .. }]);
+        let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
         let step = limit.and_then(|limit| usize::try_from(limit).ok());
         let short = short && repeatable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
@@ -168,6 +194,7 @@ impl IndexReader {
         };
         Ok(IndexReader {
             covering,
+            searches,
             entries: Entries::new(spans, scan),
             waiting: Vec::new().into_iter(),
             seen: matches!(access.path, Path::Union(_)).then(HashSet::new),
@@ -177,7 +204,26 @@ impl IndexReader {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.waiting.len() == 0 && self.entries.is_done()
+        self.waiting.len() == 0 && self.searches.is_empty() && self.entries.is_done()
+    }
+
+    /// The next hits, perhaps none; `None` at the end.
+    async fn hits(&mut self, table: &Table, storage: &mut Reader<'_>) -> Result<Option<Vec<Hit>>, Error> {
+        let Some(search) = self.searches.last_mut() else {
+            return Ok(self.entries.next(storage).await?.map(|entries| entries.into_iter().map(Hit::Stored).collect()));
+        };
+        let candidates = Box::pin(search.next(storage)).await?;
+        self.searches.pop_if(|search| search.is_done());
+        let prefix = key::storage_prefix(table.storage_id);
+        let row_key = |rest: &Bytes| Bytes::from([&prefix[..], &rest[..]].concat());
+        match candidates {
+            Candidates::Rows(rows) => Ok(Some(rows.iter().map(row_key).map(Hit::Key).collect())),
+            Candidates::AllFrom(start) => {
+                let Scan { placement, range, .. } = Scan::of_all(table, table.storage_id);
+                self.entries.spans.push_back(Span { placement, range: row_key(&start)..range.end, single: false });
+                Ok(Some(Vec::new()))
+            }
+        }
     }
 
     /// The next rows, perhaps none; `None` at the end.
@@ -187,21 +233,28 @@ impl IndexReader {
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Found>>, Error> {
         if self.waiting.len() == 0 {
-            let Some(entries) = self.entries.next(storage).await? else { return Ok(None) };
-            self.waiting = entries.into_iter();
+            let Some(hits) = self.hits(&access.table, storage).await? else { return Ok(None) };
+            self.waiting = hits.into_iter();
         }
-        let entries = self.waiting.by_ref().take(self.step);
+        let hits = self.waiting.by_ref().take(self.step);
         self.step = (self.step * 2).min(KEYS_AT_ONCE);
         if let Some(path) = &self.covering {
-            return entries.map(|entry| row_in(path, entry, access)).collect::<Result<_, _>>().map(Some);
+            let row = |hit| match hit {
+                Hit::Stored(entry) => row_in(path, entry, access),
+                Hit::Key(_) => Err(Error::internal("an inverted index was taken to have a column")),
+            };
+            return hits.map(row).collect::<Result<_, _>>().map(Some);
         }
         let (mut found, mut keys) = (Vec::new(), Vec::new());
-        for entry in entries {
-            let (placement, key) = row_named(&access.table, &entry)?;
+        for hit in hits {
+            let (placement, key) = hit.row(&access.table)?;
             // Copied, since a slice would keep its whole page.
-            match self.seen.as_mut().map(|seen| seen.insert(Bytes::copy_from_slice(&key))) {
-                Some(false) => {}
-                Some(_) if self.mode == ReadMode::Client && is_row(&access.table, &entry) => {
+            match (self.seen.as_mut().map(|seen| seen.insert(Bytes::copy_from_slice(&key))), hit) {
+                (Some(false), _) => {}
+                // The rows of a union or of a search come in no order.
+                (_, Hit::Stored(entry))
+                    if !access.ordered && self.mode == ReadMode::Client && is_row(&access.table, &entry) =>
+                {
                     found.push(Found::new(access, entry)?)
                 }
                 _ => keys.push((placement, key)),
@@ -220,9 +273,9 @@ impl IndexReader {
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
         let mut keys = Vec::new();
-        while let Some(entries) = self.entries.next(storage).await? {
-            for entry in entries {
-                let (placement, key) = row_named(table, &entry)?;
+        while let Some(hits) = self.hits(table, storage).await? {
+            for hit in hits {
+                let (placement, key) = hit.row(table)?;
                 // Copied, since a slice would keep its whole page.
                 keys.push((placement, Bytes::copy_from_slice(&key)));
             }

@@ -157,8 +157,8 @@ impl Mender<'_> {
     }
 
     fn entries_of(&self, rows: &[Found]) -> Result<Vec<Record>, Error> {
-        let entry = |found: &Found| self.bound.entry(self.table, &Scope::of(self.context), &found.key, &found.row);
-        let fit = |made: Result<Option<Record>, Error>| match made {
+        let entry = |found: &Found| self.bound.entries(self.table, &Scope::of(self.context), &found.key, &found.row);
+        let fit = |made: Result<Vec<Record>, Error>| match made {
             Err(error) if error.is_raised || matches!(error.code.class(), "22" | "54") => {
                 self.unfit.get_or_init(|| error.message.clone());
                 None
@@ -167,13 +167,17 @@ impl Mender<'_> {
                 self.broken.get_or_init(|| error.message.clone());
                 Some(Err(error))
             }
-            other => other.transpose(),
+            other => Some(other),
         };
-        rows.iter().map(entry).filter_map(fit).collect()
+        let of_rows = rows.iter().map(entry).filter_map(fit).collect::<Result<Vec<_>, _>>()?;
+        Ok(of_rows.into_iter().flatten().collect())
     }
 
     async fn rows(&self, named: &[StoredRow], transaction: &mut dyn Transaction) -> Result<Vec<Found>, Error> {
-        let keys = rows_named(self.table, self.index, named)?;
+        let mut keys = rows_named(self.table, self.index, named)?;
+        // Many entries of an inverted index name the same row.
+        keys.sort_unstable_by(|a, b| a.1.cmp(&b.1));
+        keys.dedup();
         fetch(&Access::whole_rows(self.table.clone()), &keys, ReadMode::Snapshot, transaction).await
     }
 
@@ -193,8 +197,11 @@ impl Mender<'_> {
         let mut listing = self.begin(true).await?;
         let mut pages = Scan::of_all(self.table, self.index.storage_id).pages();
         while let Some(page) = pages.next(&mut *listing).await? {
-            for suspects in self.surplus(page, &mut *listing).await?.chunks(KEYS_AT_ONCE) {
-                repeated(|| self.remove(suspects)).await?;
+            for entries in page.chunks(KEYS_AT_ONCE) {
+                let suspects = self.surplus(entries.to_vec(), &mut *listing).await?;
+                if !suspects.is_empty() {
+                    repeated(|| self.remove(&suspects)).await?;
+                }
             }
         }
         Ok(())
@@ -217,7 +224,10 @@ impl Mender<'_> {
     async fn missing(&self, rows: &[Found], transaction: &mut dyn Transaction) -> Result<Vec<(Record, bool)>, Error> {
         let made = self.entries_of(rows)?;
         let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
-        let stored = transaction.get(&keys, ReadMode::Snapshot).await?;
+        let mut stored = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            stored.extend(transaction.get(keys, ReadMode::Snapshot).await?);
+        }
         let wrong = made.into_iter().zip(stored).filter(|(entry, stored)| stored.as_ref() != Some(&entry.value));
         Ok(wrong.map(|(entry, stored)| (entry, stored.is_some())).collect())
     }

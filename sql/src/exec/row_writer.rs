@@ -23,7 +23,7 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Timing;
 use crate::plan::expression::Scope;
-use crate::plan::target::{Record, Target, Twins};
+use crate::plan::target::{BoundIndex, Record, Target, Twins};
 use crate::statistics::TableUse;
 use crate::storage::{Isolation, Placement, ReadMode, Transaction};
 use crate::value::{Row, Value};
@@ -292,6 +292,10 @@ impl RowWriter {
                 continue;
             }
             let (table, index) = (&target.table, &bound.index);
+            if index.is_inverted() {
+                Box::pin(self.change_terms(table, bound, [old, new], fate, &scope, transaction)).await?;
+                continue;
+            }
             let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
                 // A row from before the index may be one that can have no entry.
                 Some(Err(_)) if index.building => None,
@@ -321,6 +325,43 @@ impl RowWriter {
         }
         if self.rekeyed.bytes > REKEYED_BYTES_MAX {
             self.rekeyed.write(&self.target.table, transaction).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes only those entries of an inverted index that differ between the two rows.
+    async fn change_terms(
+        &mut self,
+        table: &Table,
+        bound: &BoundIndex,
+        [old, new]: [Option<Keyed<'_>>; 2],
+        fate: Fate,
+        scope: &Scope<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let (Fate::Updated, Some((_, old)), Some((_, new))) = (fate, old, new)
+            && bound.has_same_texts(old, new)
+        {
+            return Ok(());
+        }
+        let entries =
+            |row: Option<Keyed<'_>>| row.map_or(Ok(Vec::new()), |(key, row)| bound.entries(table, scope, key, row));
+        let before = match entries(old) {
+            // A row from before the index may be one that can have no entries.
+            Err(_) if bound.index.building => Vec::new(),
+            before => before?,
+        };
+        let after = entries(new)?;
+        let lacks = |entries: &[Record], entry: &Record| entries.binary_search_by(|it| it.key.cmp(&entry.key)).is_err();
+        for entry in &before {
+            if lacks(&after, entry) {
+                transaction.put(entry.placement, entry.key.clone(), None, false).await?;
+            }
+        }
+        for entry in after {
+            if lacks(&before, &entry) {
+                self.put(entry, fate, transaction).await?;
+            }
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::StatementContext;
-use super::source::TableRows;
+use super::source::{KEYS_AT_ONCE, TableRows};
 use crate::catalog::{Index, Role, Table};
 use crate::error::Error;
 use crate::plan::access::Access;
@@ -52,13 +52,17 @@ async fn compare(
     let (mut expected, mut right, mut entries) = (0, 0, 0);
     let mut rows = TableRows::new(Access::whole_rows(table.clone()));
     while let Some(page) = rows.next(transaction).await? {
-        let made =
-            page.iter().filter_map(|found| bound.entry(table, &Scope::of(context), &found.key, &found.row).transpose());
-        let made = made.collect::<Result<Vec<_>, _>>()?;
-        let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
-        let stored = transaction.get(&keys, ReadMode::Snapshot).await?;
+        let mut made = Vec::new();
+        for found in &page {
+            made.extend(bound.entries(table, &Scope::of(context), &found.key, &found.row)?);
+        }
         expected += made.len() as u64;
-        right += made.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value)).count() as u64;
+        for made in made.chunks(KEYS_AT_ONCE) {
+            let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
+            let stored = transaction.get(&keys, ReadMode::Snapshot).await?;
+            right +=
+                made.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value)).count() as u64;
+        }
     }
     let mut pages = Scan::of_all(table, index.storage_id).pages();
     while let Some(page) = pages.next(transaction).await? {

@@ -117,6 +117,9 @@ impl Catalog {
             self.providers_in(text).into_iter().for_each(|id| add(part, Address::whole(id), Normal));
         }
         for index in &shape.indexes {
+            let extensions =
+                index.keys.iter().filter_map(|part| self.extension(index.operator_class(part)?.extension?));
+            extensions.for_each(|extension| add(Part::Index(index.id), Address::whole(extension.id), Normal));
             for text in index.keys.iter().filter_map(IndexKey::expression).chain(index.predicate.as_deref()) {
                 let providers = self.providers_in(text).into_iter();
                 providers.for_each(|id| add(Part::Index(index.id), Address::whole(id), Normal));

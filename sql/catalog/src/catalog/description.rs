@@ -90,6 +90,7 @@ impl Table {
         let keys = || index_keys.clone().chain(self.key_columns().iter().map(|column| &self.columns[*column].ty));
         let changed = self.successor.iter().map(|successor| &successor.ty);
         let features = [
+            (self.indexes.iter().any(|index| index.method != Default::default()), "this index method"),
             (self.layout.iter().chain(keys()).chain(changed).any(|ty| ty.feature_level() >= 3), "this column type"),
             (keys().any(|ty| ty.element().is_some()), "an array in a key or index"),
             (self.columns.iter().any(|column| column.collation.is_some()), "an ICU collation"),

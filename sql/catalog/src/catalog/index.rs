@@ -6,6 +6,11 @@
 //!
 //! An entry's **value** is the length of the row's key (2 bytes), that key, and the columns of INCLUDE as a row. It changes with nothing else, so that
 //! reading an entry conflicts with no other update of its row.
+//!
+//! The keys of an [inverted](Index::is_inverted) index hold terms instead of parts; see `plan::inverted`.
+
+mod classes;
+mod method;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,11 +18,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use classes::OperatorClass;
+pub use method::TermKind;
+
 use super::{Distribution, Table, oids};
 use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::key;
-use crate::parse::ddl::{Indexed, Timing};
+use crate::parse::ddl::{IndexMethod, Indexed, Timing};
 use crate::parse::stored;
 use crate::types::Type;
 use crate::value::Value;
@@ -50,6 +58,9 @@ pub struct Index {
     /// The id of the outdated index that takes over its entries when its build is complete.
     #[serde(skip)]
     pub replaces: Option<u32>,
+    /// The access method as it was written. [`Index::is_inverted`] tells how it is stored.
+    #[serde(skip)]
+    pub method: IndexMethod,
 }
 
 /// What an index is there for.
@@ -72,7 +83,7 @@ pub struct IndexKey {
     pub ty: Type,
     pub descending: bool,
     pub nulls_first: bool,
-    /// An operator class that is not the default. All order text by its bytes.
+    /// An operator class that is not the default, or has options, which follow its name. All order text by its bytes.
     pub class: Option<String>,
 }
 
@@ -266,6 +277,7 @@ impl Table {
             statistics: None,
             semantics: Semantics::default(),
             replaces: None,
+            method: IndexMethod::default(),
         })
     }
 

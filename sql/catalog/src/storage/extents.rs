@@ -62,6 +62,9 @@ impl Extent {
 impl Placement {
     /// Where a stored entry of an index belongs.
     pub fn of_entry(table: &Table, index: &Index, key: &[u8], value: &Bytes) -> Result<Placement, Error> {
+        if index.is_inverted() {
+            return Placement::of_key(table, &split_entry_value(value)?.0);
+        }
         match Placement::of_entries(table, index, &index.values(key)?)? {
             Placement::AllSlots => Placement::of_key(table, &split_entry_value(value)?.0),
             known => Ok(known),

@@ -3,9 +3,12 @@
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::ddl::{Change, Ddl, IndexDefinition, IndexElement, Indexed, Names};
+use super::ddl::{AccessMethod, Change, Ddl, IndexDefinition, IndexElement, IndexMethod, Indexed, Names, option_list};
 use super::{Reader, Stop, fold, stored};
-use crate::error::Error;
+use crate::error::{Error, SqlState};
+
+/// The options of the operator classes that have any.
+const CLASS_OPTIONS: &[&str] = &["false_positive_rate", "n_distinct_per_range", "siglen", "values_per_range"];
 
 impl Reader<'_> {
     /// `[GLOBAL] [UNIQUE] INDEX …`, behind CREATE.
@@ -18,20 +21,50 @@ impl Reader<'_> {
         self.expect_word("ON")?;
         self.word("ONLY");
         let table = self.table_name()?;
-        if self.word("USING") {
-            let method = self.identifier()?;
-            if !matches!(method.as_str(), "btree" | "hash") {
-                let hint = "Omit the USING clause to create a btree index, or do without the index.";
-                return Err(Error::unsupported(format_args!("index method {method}"), hint).into());
-            }
-        }
+        let kind = if self.word("USING") { self.index_method()? } else { AccessMethod::Btree };
         let keys = self.index_elements()?;
         let include = self.include()?;
         let nulls_not_distinct = self.nulls_not_distinct();
-        self.storage_parameters()?;
+        let method = IndexMethod { kind, options: self.index_parameters(kind)? };
         self.tablespace(&["TABLESPACE"])?;
-        let index = IndexDefinition { unique, nulls_not_distinct, global, keys, include, predicate: self.predicate()? };
+        let predicate = self.predicate()?;
+        let index = IndexDefinition { method, unique, nulls_not_distinct, global, keys, include, predicate };
         Ok(Ddl { tag: "CREATE INDEX", concurrently, change: Change::CreateIndex { table, name, if_not_exists, index } })
+    }
+
+    fn index_method(&mut self) -> Result<AccessMethod, Stop> {
+        let name = self.identifier()?;
+        AccessMethod::ALL.into_iter().find(|method| method.name() == name).ok_or_else(|| {
+            let names = AccessMethod::ALL.map(AccessMethod::name).join(", ");
+            Error::new(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"))
+                .with_hint(format!("The index methods are {names}."))
+                .into()
+        })
+    }
+
+    /// `[WITH (name [= value], …)]`. Returns the parameters that the catalog keeps.
+    fn index_parameters(&mut self, method: AccessMethod) -> Result<Vec<(String, String)>, Stop> {
+        let known: &[&str] = match method {
+            AccessMethod::Btree | AccessMethod::Hash => return self.storage_parameters().map(|()| Vec::new()),
+            AccessMethod::Gist => &["buffering", "fillfactor"],
+            AccessMethod::Gin => &["fastupdate", "gin_pending_list_limit"],
+            AccessMethod::SpGist => &["fillfactor"],
+            AccessMethod::Brin => &["autosummarize", "pages_per_range"],
+        };
+        if self.word("WITH") { self.index_options(known) } else { Ok(Vec::new()) }
+    }
+
+    fn index_options(&mut self, known: &[&str]) -> Result<Vec<(String, String)>, Stop> {
+        let option = |reader: &mut Self| {
+            let name = reader.identifier()?;
+            if !known.contains(&name.as_str()) {
+                let message = format!("unrecognized parameter \"{name}\"");
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into());
+            }
+            let has_value = reader.parser.consume_token(&Token::Eq);
+            Ok((name, if has_value { reader.setting_value()? } else { "true".to_owned() }))
+        };
+        self.in_parentheses(|reader| reader.list(option))
     }
 
     pub(super) fn index_elements(&mut self) -> Result<Vec<IndexElement>, Stop> {
@@ -61,7 +94,10 @@ impl Reader<'_> {
         }
         let has_class = matches!(self.parser.peek_token_ref().token, Token::Word(_))
             && !["ASC", "DESC", "NULLS"].iter().any(|word| self.sees(word));
-        let class = has_class.then(|| self.table_name()).transpose()?.map(|class| class.name);
+        let mut class = has_class.then(|| self.table_name()).transpose()?.map(|class| class.name);
+        if let Some(class) = class.as_mut().filter(|_| self.sees_parenthesis()) {
+            *class = format!("{class} {}", option_list(&self.index_options(CLASS_OPTIONS)?));
+        }
         let descending = !self.word("ASC") && self.word("DESC");
         let nulls_first = !self.words(&["NULLS", "LAST"]) && (self.words(&["NULLS", "FIRST"]) || descending);
         Ok(IndexElement { indexed, class, descending, nulls_first })

@@ -5,8 +5,9 @@ use sqlparser::tokenizer::Token;
 use super::{Reader, Stop};
 use crate::error::{Error, SqlState};
 
-/// The storage parameters of tables and btree indexes.
+/// The storage parameters of tables and indexes.
 const RELATION_PARAMETERS: &[&str] = &[
+    "autosummarize",
     "autovacuum_analyze_scale_factor",
     "autovacuum_analyze_threshold",
     "autovacuum_enabled",
@@ -22,10 +23,14 @@ const RELATION_PARAMETERS: &[&str] = &[
     "autovacuum_vacuum_insert_threshold",
     "autovacuum_vacuum_scale_factor",
     "autovacuum_vacuum_threshold",
+    "buffering",
     "deduplicate_items",
+    "fastupdate",
     "fillfactor",
+    "gin_pending_list_limit",
     "log_autovacuum_min_duration",
     "oids",
+    "pages_per_range",
     "parallel_workers",
     "toast_tuple_target",
     "user_catalog_table",

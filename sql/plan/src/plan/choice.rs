@@ -134,7 +134,7 @@ impl Binder<'_> {
         let mut candidates =
             vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: cost(SEEK + charged) }];
         for bound in &indexes {
-            let Some(mut path) = IndexPath::new(bound.clone(), &conditions) else { continue };
+            let Some(mut path) = IndexPath::new(bound.clone(), &conditions, self.context) else { continue };
             let (share, is_primary) = (path.share(table, rows, &estimator), bound.index.is_of_rows());
             selectivity = selectivity.min(share);
             if is_primary && !path.needs_spans() {
@@ -152,7 +152,7 @@ impl Binder<'_> {
             let is_sampled = statistics.is_some() || bound.index.statistics.is_some();
             let entries = bound.index.statistics.as_ref().map_or(rows, |known| known.entries as f64);
             let is_few = if is_sampled { share * entries <= SHORT_ROWS } else { !path.equal.is_empty() };
-            path.short = !is_primary && (is_few || (ordered > 0 && order.goal.is_some()));
+            path.short = !is_primary && path.search.is_empty() && (is_few || (ordered > 0 && order.goal.is_some()));
             let estimate = cost(path.cost(share, rows, if path.covering { UNFILTERED } else { FETCH }));
             candidates.push(Candidate {
                 path: Path::Index(Arc::new(path)),
@@ -210,12 +210,12 @@ fn union(
         let mut all = conjuncts(Some(branch.clone()));
         all.extend(others.iter().cloned());
         let costed = indexes.iter().filter_map(|bound| {
-            let path = IndexPath::new(bound.clone(), &all).filter(IndexPath::is_bounded)?;
+            let path = IndexPath::new(bound.clone(), &all, estimator.context).filter(IndexPath::is_bounded)?;
             Some((path.cost(path.share(table, rows, estimator), rows, FETCH), path))
         });
         let (cost, mut path) = costed.min_by(|a, b| a.0.total_cmp(&b.0))?;
         total += cost;
-        path.short = cost <= SHORT_ROWS * FETCH;
+        path.short = path.search.is_empty() && cost <= SHORT_ROWS * FETCH;
         paths.push(path);
     }
     Some((paths, total))

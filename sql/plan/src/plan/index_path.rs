@@ -10,6 +10,7 @@ use super::access::{KeyValues, bound, conjuncts, equal_to, is_fixed, one_of};
 use super::estimate::{Distribution, EQUAL, Estimator, default_range};
 use super::expression::{Expr, Scope, Special};
 use super::implication::implies;
+use super::inverted::{SearchCondition, TermQuery};
 use super::row_security::hides_rows;
 use super::select::{SortKey, same};
 use super::target::BoundIndex;
@@ -27,6 +28,8 @@ const SPANS_MAX: usize = 100_000;
 
 /// The fraction of the rows that a partial index is guessed to hold.
 const PARTIAL: f64 = 0.2;
+/// The fraction of the rows that a search for terms is guessed to find. Terms have no statistics.
+const TERM_SEARCH: f64 = EQUAL;
 /// Without statistics, a longer list of values is not expected to match more rows: the table is probably larger.
 const LIST_LENGTH_MAX: f64 = 3.0;
 
@@ -48,6 +51,8 @@ pub struct IndexPath {
     pub(super) pattern: Option<(Expr, Option<char>)>,
     /// The next part is not NULL.
     not_null: bool,
+    /// The conditions that an inverted index is searched by. Such a path has no other bounds.
+    pub(super) search: Vec<SearchCondition>,
     /// The entries have all columns that are wanted.
     pub covering: bool,
     /// See [`crate::storage::Scan::short`].
@@ -140,13 +145,21 @@ fn fixed_beginning(pattern: &str, escape: Option<char>) -> String {
 
 impl IndexPath {
     /// For conditions over whole rows; `None` if the index may lack rows that are wanted.
-    pub(super) fn new(bound_index: BoundIndex, conditions: &[Expr]) -> Option<IndexPath> {
+    pub(super) fn new(bound_index: BoundIndex, conditions: &[Expr], context: &dyn EvalContext) -> Option<IndexPath> {
         if !implies(conditions, &bound_index.predicate) {
             return None;
         }
+        let (mut search, is_inverted) = (Vec::new(), bound_index.index.is_inverted());
+        if is_inverted {
+            search = SearchCondition::find(&bound_index, conditions);
+            search.retain(|condition| !condition.is_useless(&bound_index.index, &Scope::of(context)));
+            // Rows without terms have no entries, so it cannot be read as a whole.
+            search.first()?;
+        }
         let (mut equal, mut lower, mut upper, mut pattern, mut not_null) = (Vec::new(), None, None, None, false);
         let (mut lower_rest, mut upper_rest, mut is_row_comparison) = (Vec::new(), Vec::new(), false);
-        for (key, IndexKey { ty, .. }) in bound_index.keys.iter().zip(&bound_index.index.keys) {
+        for (key, IndexKey { ty, .. }) in bound_index.keys.iter().zip(&bound_index.index.keys).filter(|_| !is_inverted)
+        {
             let one = conditions.iter().find_map(|condition| value_in(condition, key, ty));
             if let Some(values) =
                 one.or_else(|| conditions.iter().find_map(|condition| one_of(condition, key, ty)).map(Some))
@@ -189,9 +202,19 @@ impl IndexPath {
             is_row_comparison,
             pattern,
             not_null,
+            search,
             covering: false,
             short: false,
         })
+    }
+
+    /// For an inverted index: the terms that the wanted rows have.
+    pub fn term_query(&self, scope: &Scope<'_>) -> Result<Option<TermQuery>, Error> {
+        if self.search.is_empty() {
+            return Ok(None);
+        }
+        let queries = self.search.iter().map(|condition| condition.query(&self.bound.index, scope));
+        Ok(Some(TermQuery::all(queries.collect::<Result<_, _>>()?)))
     }
 
     /// For the primary key: whether the conditions say more than one range of its keys can.
@@ -202,7 +225,8 @@ impl IndexPath {
 
     /// Whether it reads less than the whole index.
     pub(super) fn is_bounded(&self) -> bool {
-        !self.equal.is_empty() || self.lower.is_some() || self.upper.is_some() || self.pattern.is_some()
+        let is_range = self.lower.is_some() || self.upper.is_some() || self.pattern.is_some();
+        !self.equal.is_empty() || is_range || !self.search.is_empty()
     }
 
     /// Whether each of its spans holds at most one entry.
@@ -217,16 +241,20 @@ impl IndexPath {
     /// Whether the entries tell these columns, by their positions, exactly as the rows have them.
     pub(super) fn covers(&self, table: &Table, columns: &[usize]) -> bool {
         let index = &self.bound.index;
-        columns.iter().all(|position| {
-            let column = &table.columns[*position];
-            let in_key = index.part_of(column.id).is_some() || table.key_columns().contains(position);
-            index.include.contains(&column.id) || (in_key && key::is_exact(&column.ty))
-        })
+        self.search.is_empty()
+            && columns.iter().all(|position| {
+                let column = &table.columns[*position];
+                let in_key = index.part_of(column.id).is_some() || table.key_columns().contains(position);
+                index.include.contains(&column.id) || (in_key && key::is_exact(&column.ty))
+            })
     }
 
     /// The number of leading keys of `order`, which is over whole rows, that it can deliver, and whether it has to be read
     /// backwards for that.
     pub(super) fn order(&self, table: &Table, order: &[(Expr, SortKey)]) -> (usize, bool) {
+        if !self.search.is_empty() {
+            return (0, false);
+        }
         let keys = &self.bound.keys;
         let is_one = |part: &usize| matches!(self.equal.get(*part), Some(None | Some(KeyValues::One(_))));
         let mut parts = (0..keys.len()).filter(|part| !is_one(part));
@@ -254,6 +282,13 @@ impl IndexPath {
             return (self.span_count() / rows).min(1.0);
         }
         let partial = if index.predicate.is_some() { PARTIAL } else { 1.0 };
+        let share_of = |search: &SearchCondition| match search.is_equality() {
+            true => estimator.all(std::slice::from_ref(&search.condition)),
+            false => TERM_SEARCH,
+        };
+        if let Some(rarest) = self.search.iter().map(share_of).reduce(f64::min) {
+            return rarest * partial;
+        }
         let is_range = self.lower.is_some() || self.upper.is_some() || self.pattern.is_some();
         let column = |key: &Expr| match key {
             Expr::Column(position) => Some((estimator.column)(*position)).filter(|it| it.statistics().is_some()),

@@ -89,7 +89,21 @@ impl BoundIndex {
         self.predicate.is_none() && self.included.is_none() && self.keys.iter().all(stays)
     }
 
-    /// The entry of a whole row that lies under `row_key`.
+    /// The entries of a whole row that lies under `row_key`, in key order.
+    pub fn entries(
+        &self,
+        table: &Table,
+        scope: &Scope<'_>,
+        row_key: &[u8],
+        row: &[Value],
+    ) -> Result<Vec<Record>, Error> {
+        match self.index.is_inverted() {
+            true => self.inverted_entries(table, scope, row_key, row),
+            false => self.entry(table, scope, row_key, row).map(Vec::from_iter),
+        }
+    }
+
+    /// As [`BoundIndex::entries`], for an index that is not inverted.
     pub fn entry(
         &self,
         table: &Table,

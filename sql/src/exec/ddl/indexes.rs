@@ -1,11 +1,11 @@
 //! Making indexes and filling them.
 
 use super::Editor;
-use crate::catalog::{Index, IndexKey, Role, Table, admit_key};
+use crate::catalog::{Index, IndexKey, Role, Table, TermKind, admit_key};
 use crate::error::{Error, SqlState};
 use crate::exec::old_rows::of_old_row;
 use crate::parse::TableName;
-use crate::parse::ddl::{IndexDefinition, IndexElement, Indexed, Timing};
+use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
 use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
 use crate::storage::Scan;
@@ -14,6 +14,38 @@ use crate::virtual_tables::operator_class_name;
 
 /// Up to so many rows are indexed within the statement: that holds writers for less time than a second change of the catalog.
 const SMALL_TABLE: usize = 500;
+
+/// The notice for an index whose access method is served by another structure.
+fn substitute(index: &Index) -> Option<String> {
+    let served = match index.method.kind {
+        _ if index.stores_nothing() => "stores nothing: its definition is kept, and queries scan the table",
+        AccessMethod::Btree | AccessMethod::Gin => return None,
+        _ if index.is_inverted() => "is stored as an inverted index, like a GIN index",
+        _ => "is stored as a B-tree",
+    };
+    Some(format!("{} index \"{}\" {served}", index.method.kind.name(), index.name))
+}
+
+/// Refuses the clauses that the index's access method lacks.
+fn check_method(index: &Index) -> Result<(), Error> {
+    use AccessMethod::{Btree, Gist, Hash, SpGist};
+    let method = index.method.kind;
+    let clauses = [
+        (index.unique, "unique indexes"),
+        (index.global, "global indexes"),
+        (!index.include.is_empty() && !matches!(method, Gist | SpGist), "included columns"),
+        (index.keys.len() > 1 && matches!(method, Hash | SpGist), "multicolumn indexes"),
+        (index.keys.iter().any(|part| part.descending), "ASC/DESC options"),
+        (index.keys.iter().any(|part| part.nulls_first), "NULLS FIRST/LAST options"),
+    ];
+    match clauses.into_iter().find(|(is_used, _)| *is_used && method != Btree) {
+        Some((_, clause)) => {
+            let message = format!("access method \"{}\" does not support {clause}", method.name());
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+        }
+        None => Ok(()),
+    }
+}
 
 impl Editor<'_> {
     pub(super) async fn create_index(
@@ -26,6 +58,9 @@ impl Editor<'_> {
         let table = self.table(self.find_stored_table(table)?);
         let index = self.new_index(&table, name, Role::Plain, definition).await?;
         if self.is_free(&table.schema, &index.name, if_not_exists)? {
+            if let Some(message) = substitute(&index) {
+                self.notice("00000", message);
+            }
             self.add_index(table, index).await
         } else {
             Ok(())
@@ -65,6 +100,7 @@ impl Editor<'_> {
             statistics: None,
             semantics: Default::default(),
             replaces: None,
+            method: definition.method.clone(),
         };
         index.renew_storage(id, self.semantics);
         let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();
@@ -80,9 +116,12 @@ impl Editor<'_> {
                 Indexed::Column(id) => table.layout[*id].clone(),
                 Indexed::Expression(text) => binder.stored(text).and_then(|typed| binder.settle(typed))?.ty,
             };
-            part.class = part.class.take().map(|class| operator_class_name(class, &part.ty)).transpose()?.flatten();
         }
-        admit_key("an index", index.keys.iter().map(|part| &part.ty))?;
+        self.resolve_classes(&mut index)?;
+        // The values of these parts are never encoded as keys.
+        let is_split =
+            |part: &IndexKey| index.is_inverted() && matches!(index.term_kind(part), None | Some(TermKind::Lexemes));
+        admit_key("an index", index.keys.iter().map(|part| if is_split(part) { &Type::Bytea } else { &part.ty }))?;
         let bound = binder.bound_index(table, &index)?;
         for (what, expressions) in [("expression", &bound.keys[..]), ("predicate", bound.predicate.as_slice())] {
             if !index.semantics.apply(|| expressions.iter().all(|expr| expr.is_immutable())) {
@@ -93,9 +132,30 @@ impl Editor<'_> {
         Ok(index)
     }
 
+    /// Checks an index against its access method, and leaves out the operator classes that are defaults.
+    fn resolve_classes(&self, index: &mut Index) -> Result<(), Error> {
+        let class = |method, part: &IndexKey| match (method, &part.class) {
+            (AccessMethod::Btree, Some(written)) => operator_class_name(written.clone(), &part.ty),
+            (AccessMethod::Btree, None) => Ok(None),
+            _ => self.context.catalog.stored_operator_class(method, part),
+        };
+        let classes = |index: &Index| {
+            check_method(index)?;
+            index.keys.iter().map(|part| class(index.method.kind, part)).collect::<Result<Vec<_>, Error>>()
+        };
+        // Released versions take `USING hash` for btree, so every btree definition stays valid with it.
+        if index.method.kind == AccessMethod::Hash && (!self.has_descriptors() || classes(index).is_err()) {
+            index.method = Default::default();
+        }
+        let classes = classes(index)?;
+        index.keys.iter_mut().zip(classes).for_each(|(part, class)| part.class = class);
+        Ok(())
+    }
+
     /// Saves a table with one more index, and sees to it that its rows get their entries.
     pub(super) async fn add_index(&mut self, mut table: Table, mut index: Index) -> Result<(), Error> {
-        index.building = index.timing == Timing::NotDeferrable && self.goes_online(&table).await?;
+        index.building =
+            index.timing == Timing::NotDeferrable && !index.stores_nothing() && self.goes_online(&table).await?;
         table.indexes.push(index.clone());
         self.save(table.clone())?;
         if !index.building {
@@ -123,7 +183,7 @@ impl Editor<'_> {
 
     /// Writes all entries of an index that has none.
     async fn fill(&mut self, table: &Table, index: &Index) -> Result<(), Error> {
-        if self.created == Some(table.id) {
+        if self.created == Some(table.id) || index.stores_nothing() {
             return Ok(());
         }
         let context = self.context.for_table(table, &self.context.catalog)?.into_owned();
@@ -131,7 +191,7 @@ impl Editor<'_> {
         let mut rows = self.held_rows(table).await?;
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
-                if let Some(entry) = bound.entry(table, &Scope::of(&context), &found.key, &found.row)? {
+                for entry in bound.entries(table, &Scope::of(&context), &found.key, &found.row)? {
                     self.transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?;
                 }
             }

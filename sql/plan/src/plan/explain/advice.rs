@@ -55,7 +55,7 @@ impl TableScan {
         let is_wanted = |id: usize| columns.iter().any(|(position, _)| self.table.columns[*position].id == id);
         self.table.visible_indexes().any(|index| {
             let leading = index.keys.iter().take_while(|key| key.column().is_some_and(is_wanted)).count();
-            index.predicate.is_none() && leading >= columns.len()
+            index.predicate.is_none() && !index.is_inverted() && leading >= columns.len()
         })
     }
 

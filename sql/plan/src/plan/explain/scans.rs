@@ -169,6 +169,7 @@ impl Describer<'_> {
         let index = &path.bound.index;
         let (node_type, kind) = match (index.is_of_rows(), path.covering) {
             (true, _) => ("Index Scan", "Range scans"),
+            _ if index.is_inverted() => ("Bitmap Heap Scan", "Inverted index scan"),
             (_, true) => ("Index Only Scan", "Index only scan"),
             _ => ("Index Scan", "Index scan"),
         };
@@ -207,6 +208,10 @@ impl Describer<'_> {
         let row: Vec<Field> = columns.map(|column| Field::new(column.name.as_str(), &column.ty)).collect();
         let parts: Vec<String> = path.bound.keys.iter().map(|part| self.show(part, &row)).collect();
         let mut key = KeyConditions::default();
+        for search in &path.search {
+            search.condition.walk(&mut |part| key.is_correlated |= matches!(part, Expr::Argument(_)));
+            key.shown.push(self.show(&search.condition, &row));
+        }
         for (values, part) in path.equal.iter().zip(&parts) {
             match values {
                 Some(values) => self.equality(part, values, &mut key),

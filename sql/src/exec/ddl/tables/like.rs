@@ -110,6 +110,7 @@ impl Editor<'_> {
             nulls_first: key.nulls_first,
         };
         let definition = IndexDefinition {
+            method: index.method.clone(),
             unique: index.unique,
             nulls_not_distinct: index.nulls_not_distinct,
             global: index.global,

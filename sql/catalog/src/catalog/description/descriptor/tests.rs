@@ -56,6 +56,10 @@ fn index(rng: &mut StdRng) -> Index {
         statistics: None,
         semantics: semantics(rng),
         replaces: rng.random_bool(0.5).then_some(0),
+        method: crate::parse::ddl::IndexMethod {
+            kind: crate::parse::ddl::AccessMethod::ALL[rng.random_range(0..6)],
+            options: optional_text(rng).map(|value| ("fastupdate".to_owned(), value)).into_iter().collect(),
+        },
     }
 }
 

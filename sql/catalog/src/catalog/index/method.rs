@@ -1,0 +1,124 @@
+//! How an index of each access method is stored: as a B-tree, as an inverted index, or not at all.
+//!
+//! The choice follows from the definition alone, so it is part of the on-disk format and must never change.
+
+use super::{Index, IndexKey, OperatorClass};
+use crate::catalog::Catalog;
+use crate::error::{Error, SqlState};
+use crate::key;
+use crate::parse::ddl::AccessMethod;
+use crate::types::{Category, Extended, Type};
+
+const TSVECTOR: u32 = 3614;
+const TSQUERY: u32 = 3615;
+
+/// The terms that an inverted index extracts from one of its columns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TermKind {
+    /// Each scalar with its path, and the top-level keys.
+    Jsonb,
+    /// Each scalar with its path.
+    JsonbPaths,
+    /// The elements of an array.
+    Elements,
+    /// The lexemes of a `tsvector`.
+    Lexemes,
+    /// The trigrams of a text.
+    Trigrams,
+    /// The value itself.
+    Scalar,
+}
+
+impl IndexKey {
+    /// The name of its operator class without the options, unless it has the default class.
+    pub fn class_name(&self) -> Option<&str> {
+        self.class.as_deref()?.split(' ').next()
+    }
+
+    fn has_trigrams(&self) -> bool {
+        matches!(self.class_name(), Some("gin_trgm_ops" | "gist_trgm_ops"))
+    }
+
+    /// Whether a B-tree can serve the operators that a BRIN, GiST or SP-GiST index on it is made for.
+    fn has_useful_order(&self) -> bool {
+        let is_network = matches!(self.ty.extended(), Some(Extended::Inet | Extended::Cidr));
+        !is_network && self.ty.category() != Category::Range && self.ty.oid() != TSQUERY
+    }
+}
+
+impl Index {
+    /// Whether a row has one entry per term, and not one in all. An index that stores nothing counts as inverted.
+    pub fn is_inverted(&self) -> bool {
+        match self.method.kind {
+            AccessMethod::Btree | AccessMethod::Hash => false,
+            AccessMethod::Gin => true,
+            AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist => {
+                let needs_terms = |part: &IndexKey| {
+                    part.has_trigrams() || matches!(part.ty.oid(), TSVECTOR | TSQUERY) || !key::is_supported(&part.ty)
+                };
+                self.keys.iter().any(needs_terms) || !self.keys.first().is_some_and(IndexKey::has_useful_order)
+            }
+        }
+    }
+
+    /// The terms of a part of an inverted index; `None` if the part has no entries.
+    pub fn term_kind(&self, part: &IndexKey) -> Option<TermKind> {
+        match &part.ty {
+            Type::Text | Type::Varchar(_) if part.has_trigrams() => Some(TermKind::Trigrams),
+            _ if part.has_trigrams() => None,
+            ty if ty.oid() == TSVECTOR => Some(TermKind::Lexemes),
+            Type::Extended(Extended::Jsonb, _) if part.class_name() == Some("jsonb_path_ops") => {
+                Some(TermKind::JsonbPaths)
+            }
+            Type::Extended(Extended::Jsonb, _) => Some(TermKind::Jsonb),
+            Type::Array(_) => Some(TermKind::Elements),
+            _ => (self.method.kind == AccessMethod::Gin || part.has_useful_order()).then_some(TermKind::Scalar),
+        }
+    }
+
+    /// Whether it is only a definition, without entries.
+    pub fn stores_nothing(&self) -> bool {
+        self.is_inverted() && self.keys.iter().all(|part| self.term_kind(part).is_none())
+    }
+
+    /// The operator class of a part; `None` for a btree index.
+    pub fn operator_class(&self, part: &IndexKey) -> Option<OperatorClass> {
+        let method = Some(self.method.kind).filter(|method| *method != AccessMethod::Btree)?;
+        match part.class_name() {
+            Some(name) => OperatorClass::all().find(|class| class.method == method && class.name == name),
+            None => OperatorClass::defaults(method, &part.ty).next(),
+        }
+    }
+}
+
+impl Catalog {
+    /// Checks the class of a part of an index that is not a btree, and returns the text to store: none for the default.
+    ///
+    /// # Errors
+    /// 42704, 42804.
+    pub fn stored_operator_class(&self, method: AccessMethod, part: &IndexKey) -> Result<Option<String>, Error> {
+        let (method_name, ty) = (method.name(), part.ty.plain_name());
+        let default = OperatorClass::defaults(method, &part.ty).next();
+        let (class, missing) = match part.class_name() {
+            Some(name) => (
+                OperatorClass::all().find(|class| class.method == method && class.name == name),
+                format!("operator class \"{name}\" does not exist for access method \"{method_name}\""),
+            ),
+            None => {
+                (default, format!("data type {ty} has no default operator class for access method \"{method_name}\""))
+            }
+        };
+        let missing = Error::new(SqlState::UNDEFINED_OBJECT, missing);
+        let Some(class) = class else {
+            return Err(missing.with_hint("Name an operator class for this type, or use another index method."));
+        };
+        if let Some(extension) = class.extension.filter(|name| self.extension(name).is_none()) {
+            return Err(missing.with_hint(format!("Run CREATE EXTENSION {extension} first.")));
+        }
+        if !class.accepts(&part.ty) {
+            let message = format!("operator class \"{}\" does not accept data type {ty}", class.name);
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        Ok(part.class.clone().filter(|written| Some(class) != default || written != class.name))
+    }
+}
