@@ -12,6 +12,7 @@ use super::rows_read::analyze;
 use super::{run, seeds, session};
 
 const COLUMNS: &str = "id int, part int, doc jsonb, tags int[], labels varchar(300)[], body text";
+const EXTENSIONS: &str = "CREATE EXTENSION pg_trgm; CREATE EXTENSION btree_gin; CREATE EXTENSION btree_gist";
 const INDEXES: &[&str] = &[
     "gin (doc)",
     "gin (doc jsonb_path_ops)",
@@ -21,6 +22,11 @@ const INDEXES: &[&str] = &[
     "gin (labels)",
     "gin (tags, doc, labels)",
     "btree (part)",
+    "gin (part, tags)",
+    "gin (to_tsvector('simple', body))",
+    "gist (to_tsvector('simple', body), part)",
+    "gin (body gin_trgm_ops)",
+    "gist (body gist_trgm_ops)",
 ];
 
 fn connect(database: MemoryDatabase) -> Session {
@@ -72,9 +78,40 @@ fn values(rng: &mut StdRng) -> [String; 4] {
         .map(|value| if rng.random_ratio(1, 15) { "NULL".to_owned() } else { value })
 }
 
+fn text_query(rng: &mut StdRng, depth: u32) -> String {
+    match rng.random_range(if depth == 0 { 0..4 } else { 0..10 }) {
+        0 => format!("{}:*", pick(rng, &["w", "word1", "c", "cat", "x", &"long".repeat(40)[..]])),
+        1..4 => word(rng),
+        4 => format!("!{}", text_query(rng, 0)),
+        _ => {
+            let operator = pick(rng, &["&", "&", "|", "|", "<->", "<2>", "& !", "| !", "<-> !"]);
+            format!("({} {operator} {})", text_query(rng, depth - 1), text_query(rng, depth - 1))
+        }
+    }
+}
+
+fn text_condition(rng: &mut StdRng) -> String {
+    let pattern = |rng: &mut StdRng, pieces: &[&str]| list(rng, 4, "", |rng| pick(rng, pieces).to_owned());
+    match rng.random_range(0..9) {
+        0..3 => format!("to_tsvector('simple', body) @@ to_tsquery('simple', '{}')", text_query(rng, 2)),
+        3 | 4 => {
+            let pattern = pattern(rng, &["%", "_", " ", "cat", "Cats", "wor", "word1", "a", "\\d", "!d"]);
+            format!("body {} '%{pattern}%' {}", pick(rng, &["LIKE", "ILIKE"]), pick(rng, &["", "", "ESCAPE '!'"]))
+        }
+        5 => {
+            let pieces =
+                ["cat", "cats?", "wor", "x*", "d+", ".*", "\\d", "\\y", " ", "[ab]", "wordy{0}", "|", "(cat)?"];
+            format!("body {} '{}'", pick(rng, &["~", "~*"]), pattern(rng, &pieces))
+        }
+        6 => format!("'{}' {} body", word(rng), pick(rng, &["%", "<%", "<<%", "%>", "="])),
+        _ => format!("body {} '{}'", pick(rng, &["%", "%>", "%>>", "<%"]), list(rng, 3, " ", word)),
+    }
+}
+
 fn condition(rng: &mut StdRng) -> String {
     let doc = pick(rng, &["doc", "doc", "doc", "doc -> 'a'"]);
-    match rng.random_range(0..12) {
+    match rng.random_range(0..19) {
+        12.. => text_condition(rng),
         0 | 1 => format!("{doc} @> '{}'", json(rng, 2)),
         2 => format!("'{}' <@ ({doc})", json(rng, 1)),
         3 => format!("{doc} ? '{}'", word(rng)),
@@ -82,7 +119,7 @@ fn condition(rng: &mut StdRng) -> String {
         5 | 6 => format!("tags {} {}", pick(rng, &["@>", "@>", "&&", "<@", "="]), numbers(rng)),
         7 => format!("{} {} tags", numbers(rng), pick(rng, &["@>", "&&", "<@"])),
         8 => format!("labels {} (SELECT {}::varchar[])", pick(rng, &["@>", "&&", "<@", "="]), words(rng)),
-        9 => format!("doc @> ANY (ARRAY['{}', '{}']::jsonb[])", json(rng, 1), json(rng, 1)),
+        9 => format!("body ILIKE ANY (ARRAY['%{}%', '{}%'])", word(rng), word(rng)),
         10 => format!("part = {}", rng.random_range(0..4)),
         _ => format!("({} {} {})", condition(rng), pick(rng, &["OR", "OR", "AND", "AND NOT"]), condition(rng)),
     }
@@ -147,6 +184,7 @@ async fn a_search_finds_the_same_rows_as_a_scan() {
             setup.insert(pick(rng, &[0, setup.len()]), format!("CREATE INDEX ON indexed USING {index}"));
         }
         setup.insert(0, format!("CREATE TABLE plain ({COLUMNS}); CREATE {kind} TABLE indexed ({COLUMNS}{end}"));
+        setup.insert(0, EXTENSIONS.to_owned());
         let rewrite = "ALTER TABLE indexed ALTER tags TYPE int[] USING tags[:]";
         setup.push(pick(rng, &["", "ANALYZE", "REINDEX TABLE indexed", rewrite]).to_owned());
         setup.push(pick(rng, &["", "BEGIN", "BEGIN ISOLATION LEVEL READ COMMITTED"]).to_owned());
@@ -191,16 +229,26 @@ const SELECTIVE: &[&str] = &[
     "tags && '{7,277}' AND tags @> '{0}'",
     "tags = '{0,277}'",
     "tags @> '{0,7}' OR doc ? 'key277'",
+    "to_tsvector('english', body) @@ to_tsquery('english', 'common & zebras')",
+    "to_tsvector('english', body) @@ to_tsquery('english', 'common <-> zeb:* & !horse')",
+    "to_tsvector('english', body) @@ to_tsquery('english', 'zebra & c:*')",
+    "to_tsvector('english', body) @@ websearch_to_tsquery('english', 'zebra or word7')",
+    "body ILIKE '%mon zebra%'",
+    "body ~ 'common.*zebra'",
+    "body % 'zebra'",
 ];
 
 #[tokio::test]
 async fn a_selective_search_reads_no_more_from_a_table_ten_times_as_large() {
     let mut session = connect(MemoryDatabase::new());
+    run(&mut session, EXTENSIONS).await.unwrap();
     for (table, rows) in [("small", 400), ("large", 4000)] {
         let setup = format!(
             "CREATE TABLE {table} (id int PRIMARY KEY, doc jsonb, tags int[], body text);
              CREATE INDEX ON {table} USING gin (doc);
              CREATE INDEX ON {table} USING gin (tags);
+             CREATE INDEX ON {table} USING gin (to_tsvector('english', body));
+             CREATE INDEX ON {table} USING gin (body gin_trgm_ops);
              INSERT INTO {table} SELECT g, jsonb_build_object('kind', 'x', 'id', g, 'key' || g, true), ARRAY[0, g],
                  CASE g WHEN 277 THEN 'common zebra' ELSE 'common word' || g END FROM generate_series(1, {rows}) g;
              ANALYZE {table}"
@@ -231,4 +279,28 @@ async fn serializable_searches_conflict_with_the_rows_that_they_missed() {
         let end = run(&mut first, "INSERT INTO t VALUES (501, '{4}'); COMMIT").await;
         assert_eq!(end.map(drop).map_err(|error| error.is_retryable()), if commits { Ok(()) } else { Err(true) });
     }
+}
+
+#[tokio::test]
+async fn lost_and_stray_entries_are_reported_and_repaired() {
+    let database = MemoryDatabase::new();
+    let mut session = connect(database.clone());
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, tags int[]); CREATE INDEX ON t USING gin (tags);
+                 INSERT INTO t SELECT g, ARRAY[-1, -2, g] FROM generate_series(1, 10) g";
+    run(&mut session, setup).await.unwrap();
+    let mut transaction = database.begin(&TransactionOptions::default()).unwrap();
+    let catalog = current_catalog(&mut *transaction).await.unwrap();
+    let (table, index) = catalog.indexes().find(|(_, index)| index.is_inverted()).unwrap();
+    let entries = Scan::of_all(table, index.storage_id).pages().next(&mut *transaction).await.unwrap().unwrap();
+    for entry in entries {
+        let placement = Placement::of_entry(table, &index, &entry.key, &entry.value).unwrap();
+        transaction.put(placement, [&entry.key[..], b"x"].concat().into(), Some(entry.value), false).await.unwrap();
+        transaction.put(placement, entry.key, None, false).await.unwrap();
+    }
+    transaction.commit().await.unwrap();
+    let report = session.verify_indexes().await.unwrap().remove(0);
+    assert_eq!((report.missing, report.surplus), (30, 30));
+    assert_eq!(session.mend_after_loss(&|_| false).await.unwrap(), Vec::<String>::new());
+    let report = session.verify_indexes().await.unwrap().remove(0);
+    assert_eq!((report.entries, report.missing, report.surplus), (30, 0, 0));
 }

@@ -38,6 +38,7 @@ mod growth;
 mod host;
 mod in_doubt;
 mod integrity;
+mod inverted_indexes;
 mod isolation;
 mod jobs;
 mod kills;

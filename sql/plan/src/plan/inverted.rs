@@ -12,6 +12,7 @@
 
 mod jsonb;
 mod search;
+mod text;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -25,9 +26,11 @@ use super::expression::{Expr, Scope};
 use super::target::{BoundIndex, Record};
 use crate::catalog::{Index, Table, TermKind, entry_value};
 use crate::error::Error;
+use crate::extended::text_search::TsVector;
+use crate::functions::trigram::trigrams;
 use crate::key::{self, STORAGE_ID_LENGTH};
 use crate::storage::Placement;
-use crate::value::Value;
+use crate::value::{Value, mismatch};
 
 /// A longer term is cut to this length, and followed by the hash of all of it.
 const TERM_BYTES_MAX: usize = 128;
@@ -58,6 +61,10 @@ fn prefix_range(index: &Index, part: usize, start: &[u8]) -> Result<Range<Bytes>
     Ok(key::prefix_range(prefix.into()))
 }
 
+fn text_of(value: &Value) -> Result<&str, Error> {
+    value.as_str().ok_or_else(|| mismatch("text", value))
+}
+
 fn scalar_term(value: &Value) -> Result<Term, Error> {
     let mut term = Vec::new();
     key::encode_value(value, &mut term).map(|()| term)
@@ -76,7 +83,8 @@ fn terms(kind: TermKind, value: &Value) -> Result<Vec<Term>, Error> {
             [] => Ok(vec![EMPTY_ARRAY]),
             elements => element_terms(elements),
         },
-        TermKind::Lexemes | TermKind::Trigrams => Err(Error::internal("text search is not available")),
+        TermKind::Lexemes => Ok(value.datum::<TsVector>()?.lexemes().map(|lexeme| lexeme.text.into()).collect()),
+        TermKind::Trigrams => Ok(text::trigram_terms(trigrams(text_of(value)?))),
         TermKind::Scalar => Ok(vec![scalar_term(value)?]),
     }
 }

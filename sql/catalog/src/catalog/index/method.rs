@@ -3,14 +3,12 @@
 //! The choice follows from the definition alone, so it is part of the on-disk format and must never change.
 
 use super::{Index, IndexKey, OperatorClass};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, SearchPath};
 use crate::error::{Error, SqlState};
 use crate::key;
+use crate::keywords::quote_ident;
 use crate::parse::ddl::AccessMethod;
 use crate::types::{Category, Extended, Type};
-
-const TSVECTOR: u32 = 3614;
-const TSQUERY: u32 = 3615;
 
 /// The terms that an inverted index extracts from one of its columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +40,7 @@ impl IndexKey {
     /// Whether a B-tree can serve the operators that a BRIN, GiST or SP-GiST index on it is made for.
     fn has_useful_order(&self) -> bool {
         let is_network = matches!(self.ty.extended(), Some(Extended::Inet | Extended::Cidr));
-        !is_network && self.ty.category() != Category::Range && self.ty.oid() != TSQUERY
+        !is_network && self.ty.category() != Category::Range && self.ty.extended() != Some(Extended::TsQuery)
     }
 }
 
@@ -54,7 +52,9 @@ impl Index {
             AccessMethod::Gin => true,
             AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist => {
                 let needs_terms = |part: &IndexKey| {
-                    part.has_trigrams() || matches!(part.ty.oid(), TSVECTOR | TSQUERY) || !key::is_supported(&part.ty)
+                    part.has_trigrams()
+                        || matches!(part.ty.extended(), Some(Extended::TsVector | Extended::TsQuery))
+                        || !key::is_supported(&part.ty)
                 };
                 self.keys.iter().any(needs_terms) || !self.keys.first().is_some_and(IndexKey::has_useful_order)
             }
@@ -66,7 +66,7 @@ impl Index {
         match &part.ty {
             Type::Text | Type::Varchar(_) if part.has_trigrams() => Some(TermKind::Trigrams),
             _ if part.has_trigrams() => None,
-            ty if ty.oid() == TSVECTOR => Some(TermKind::Lexemes),
+            Type::Extended(Extended::TsVector, _) => Some(TermKind::Lexemes),
             Type::Extended(Extended::Jsonb, _) if part.class_name() == Some("jsonb_path_ops") => {
                 Some(TermKind::JsonbPaths)
             }
@@ -92,6 +92,18 @@ impl Index {
 }
 
 impl Catalog {
+    /// A copy of an index for printing: the classes of extensions outside the search path have their schema.
+    pub fn with_visible_classes(&self, index: &Index, path: &SearchPath<'_>) -> Index {
+        let qualified = |part: &IndexKey| {
+            let (class, extension) = (part.class.as_ref()?, self.extension(index.operator_class(part)?.extension?)?);
+            let is_visible = path.effective(self, true).iter().any(|schema| schema == extension.schema_name());
+            (!is_visible).then(|| format!("{}.{class}", quote_ident(extension.schema_name())))
+        };
+        let shown =
+            |part: &IndexKey| IndexKey { class: qualified(part).or_else(|| part.class.clone()), ..part.clone() };
+        Index { keys: index.keys.iter().map(shown).collect(), ..index.clone() }
+    }
+
     /// Checks the class of a part of an index that is not a btree, and returns the text to store: none for the default.
     ///
     /// # Errors

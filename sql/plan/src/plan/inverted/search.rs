@@ -6,12 +6,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{EMPTY_ARRAY, Term, element_terms, jsonb, scalar_term, term_prefix};
+use super::{EMPTY_ARRAY, Term, element_terms, jsonb, scalar_term, term_prefix, text_of};
 use crate::catalog::{Index, TermKind};
 use crate::error::Error;
 use crate::functions::BinaryFn;
+use crate::functions::trigram::threshold;
 use crate::plan::access::{KeyValues, alike, equal_to, is_fixed, one_of};
-use crate::plan::expression::{Expr, Scope};
+use crate::plan::expression::{Expr, Scope, Special};
 use crate::plan::select::same;
 use crate::plan::target::BoundIndex;
 use crate::types::{Extended, Type};
@@ -34,7 +35,7 @@ pub enum TermQuery {
 }
 
 impl TermQuery {
-    const NOTHING: TermQuery = TermQuery::AtLeast(1, Vec::new());
+    pub(super) const NOTHING: TermQuery = TermQuery::AtLeast(1, Vec::new());
 
     pub(super) fn at_least(count: usize, mut queries: Vec<TermQuery>) -> TermQuery {
         let before = queries.len();
@@ -75,6 +76,13 @@ enum Strategy {
     ArrayContained,
     ArrayOverlaps,
     ArrayEqual,
+    TextMatch,
+    TextEqual,
+    /// LIKE or ILIKE, with the escape character.
+    Like(Option<char>),
+    Regex,
+    /// With an operator that has the same threshold.
+    Similar(&'static str),
 }
 
 impl Strategy {
@@ -92,6 +100,14 @@ impl Strategy {
             (TermKind::Elements, "<@", false) | (TermKind::Elements, "@>", true) => Strategy::ArrayContained,
             (TermKind::Elements, "&&", _) => Strategy::ArrayOverlaps,
             (TermKind::Elements, "=", _) => Strategy::ArrayEqual,
+            (TermKind::Lexemes, "@@" | "@@@", _) if other.extended() == Some(Extended::TsQuery) => Strategy::TextMatch,
+            (TermKind::Trigrams, ..) if !matches!(other, Type::Text | Type::Varchar(_)) => return None,
+            (TermKind::Trigrams, "=", _) => Strategy::TextEqual,
+            (TermKind::Trigrams, "~~" | "~~*", false) => Strategy::Like(Some('\\')),
+            (TermKind::Trigrams, "~" | "~*", false) => Strategy::Regex,
+            (TermKind::Trigrams, "%", _) => Strategy::Similar("%"),
+            (TermKind::Trigrams, "%>", false) | (TermKind::Trigrams, "<%", true) => Strategy::Similar("%>"),
+            (TermKind::Trigrams, "%>>", false) | (TermKind::Trigrams, "<<%", true) => Strategy::Similar("%>>"),
             _ => return None,
         })
     }
@@ -115,7 +131,7 @@ impl Part<'_> {
         terms.iter().map(|term| self.term(term)).collect()
     }
 
-    fn query(&self, strategy: Strategy, value: &Value) -> Result<TermQuery, Error> {
+    fn query(&self, strategy: Strategy, value: &Value, scope: &Scope<'_>) -> Result<TermQuery, Error> {
         let keys = |keys: &[Value]| self.each(keys.iter().filter_map(Value::as_str).map(jsonb::key_term).collect());
         let items = || value.as_array().map(|array| array.values());
         let elements = || self.each(element_terms(items()?)?);
@@ -130,6 +146,11 @@ impl Part<'_> {
             Strategy::HasAllKeys => TermQuery::all(keys(items()?)?),
             Strategy::ArrayEqual if items()?.is_empty() => self.term(&EMPTY_ARRAY)?,
             Strategy::ArrayContains | Strategy::ArrayEqual => TermQuery::all(elements()?),
+            Strategy::TextMatch => self.text_query(value.datum()?)?,
+            Strategy::TextEqual => self.similarity_query(text_of(value)?, 1.0)?,
+            Strategy::Like(escape) => self.like_query(text_of(value)?, escape)?,
+            Strategy::Regex => self.regex_query(text_of(value)?)?,
+            Strategy::Similar(symbol) => self.similarity_query(text_of(value)?, threshold(scope.context, symbol)?)?,
             Strategy::ArrayOverlaps => TermQuery::any(elements()?),
             Strategy::ArrayContained => TermQuery::any([elements()?, vec![self.term(&EMPTY_ARRAY)?]].concat()),
         })
@@ -181,6 +202,10 @@ fn recognize(condition: &Expr, key: &Expr, ty: &Type, kind: TermKind) -> Option<
             (is_key(operand, key) && is_fixed(value)).then_some(())?;
             Some((strategy(function, is_commuted)?, KeyValues::One(value.clone())))
         }
+        Expr::Special(Special::Like { operands, escape, negated: false, .. }) if kind == TermKind::Trigrams => {
+            let (text, pattern) = &**operands;
+            (is_key(text, key) && is_fixed(pattern)).then(|| (Strategy::Like(*escape), KeyValues::One(pattern.clone())))
+        }
         Expr::Quantified(any) if !any.all && !any.negated && is_key(&any.operand, key) && is_fixed(&any.array) => {
             Some((strategy(&any.op, false)?, KeyValues::Array(any.array.clone())))
         }
@@ -216,6 +241,6 @@ impl SearchCondition {
 
     pub(in crate::plan) fn query(&self, index: &Index, scope: &Scope<'_>) -> Result<TermQuery, Error> {
         let (part, values) = (Part { index, number: self.part }, self.values.eval(scope)?);
-        values.iter().map(|value| part.query(self.strategy, value)).collect::<Result<_, _>>().map(TermQuery::any)
+        values.iter().map(|value| part.query(self.strategy, value, scope)).collect::<Result<_, _>>().map(TermQuery::any)
     }
 }
