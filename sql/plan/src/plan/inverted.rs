@@ -26,6 +26,7 @@ use super::expression::{Expr, Scope};
 use super::target::{BoundIndex, Record};
 use crate::catalog::{Index, Table, TermKind, entry_value};
 use crate::error::Error;
+use crate::extended::hstore::{Hstore, Pair};
 use crate::extended::text_search::TsVector;
 use crate::functions::trigram::trigrams;
 use crate::key::{self, STORAGE_ID_LENGTH};
@@ -75,10 +76,20 @@ fn element_terms(elements: &[Value]) -> Result<Vec<Term>, Error> {
     elements.iter().filter(|element| !element.is_null()).map(scalar_term).collect()
 }
 
+/// `01`, the key, and `00` and the value unless that is NULL. The key alone has the same term as in `jsonb`.
+fn pair_term((key, value): &Pair) -> Term {
+    let value = value.as_deref().map(|value| [&[0], value.as_bytes()].concat());
+    [&[1], key.as_bytes(), &value.unwrap_or_default()].concat()
+}
+
 /// The terms of a value that is not NULL, perhaps with repetitions.
 fn terms(kind: TermKind, value: &Value) -> Result<Vec<Term>, Error> {
     match kind {
         TermKind::Jsonb | TermKind::JsonbPaths => jsonb::stored_terms(value, kind == TermKind::Jsonb),
+        TermKind::Pairs => {
+            let pairs = value.datum::<Hstore>()?.pairs().iter();
+            Ok(pairs.flat_map(|pair| [jsonb::key_term(&pair.0), pair_term(pair)]).collect())
+        }
         TermKind::Elements => match value.as_array()?.values() {
             [] => Ok(vec![EMPTY_ARRAY]),
             elements => element_terms(elements),

@@ -252,4 +252,7 @@ const OF_EXTENSIONS: &[(AccessMethod, &str, &str, u32, bool)] = &[
     (Hash, "citext", "citext_ops", 12000, true),
     (Gin, "pg_trgm", "gin_trgm_ops", 25, false),
     (Gist, "pg_trgm", "gist_trgm_ops", 25, false),
+    (Gin, "hstore", "gin_hstore_ops", 12002, true),
+    (Gist, "hstore", "gist_hstore_ops", 12002, true),
+    (Hash, "hstore", "hash_hstore_ops", 12002, true),
 ];

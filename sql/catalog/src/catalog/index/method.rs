@@ -17,6 +17,8 @@ pub enum TermKind {
     Jsonb,
     /// Each scalar with its path.
     JsonbPaths,
+    /// The keys and the pairs of an `hstore`.
+    Pairs,
     /// The elements of an array.
     Elements,
     /// The lexemes of a `tsvector`.
@@ -53,7 +55,7 @@ impl Index {
             AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist => {
                 let needs_terms = |part: &IndexKey| {
                     part.has_trigrams()
-                        || matches!(part.ty.extended(), Some(Extended::TsVector | Extended::TsQuery))
+                        || matches!(part.ty.extended(), Some(Extended::TsVector | Extended::TsQuery | Extended::Hstore))
                         || !key::is_supported(&part.ty)
                 };
                 self.keys.iter().any(needs_terms) || !self.keys.first().is_some_and(IndexKey::has_useful_order)
@@ -71,6 +73,7 @@ impl Index {
                 Some(TermKind::JsonbPaths)
             }
             Type::Extended(Extended::Jsonb, _) => Some(TermKind::Jsonb),
+            Type::Extended(Extended::Hstore, _) => Some(TermKind::Pairs),
             Type::Array(_) => Some(TermKind::Elements),
             _ => (self.method.kind == AccessMethod::Gin || part.has_useful_order()).then_some(TermKind::Scalar),
         }

@@ -6,9 +6,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{EMPTY_ARRAY, Term, element_terms, jsonb, scalar_term, term_prefix, text_of};
+use super::{EMPTY_ARRAY, Term, element_terms, jsonb, pair_term, scalar_term, term_prefix, text_of};
 use crate::catalog::{Index, TermKind};
 use crate::error::Error;
+use crate::extended::hstore::Hstore;
 use crate::functions::BinaryFn;
 use crate::functions::trigram::threshold;
 use crate::plan::access::{KeyValues, alike, equal_to, is_fixed, one_of};
@@ -69,6 +70,7 @@ impl TermQuery {
 enum Strategy {
     Equal,
     JsonContains,
+    PairsContain,
     HasKey,
     HasAnyKey,
     HasAllKeys,
@@ -92,9 +94,10 @@ impl Strategy {
         Some(match (kind, symbol, is_commuted) {
             (TermKind::Jsonb | TermKind::JsonbPaths, "@>", false) if is_jsonb => Strategy::JsonContains,
             (TermKind::Jsonb | TermKind::JsonbPaths, "<@", true) if is_jsonb => Strategy::JsonContains,
-            (TermKind::Jsonb, "?", false) => Strategy::HasKey,
-            (TermKind::Jsonb, "?|", false) => Strategy::HasAnyKey,
-            (TermKind::Jsonb, "?&", false) => Strategy::HasAllKeys,
+            (TermKind::Pairs, "@>", false) | (TermKind::Pairs, "<@", true) => Strategy::PairsContain,
+            (TermKind::Jsonb | TermKind::Pairs, "?", false) => Strategy::HasKey,
+            (TermKind::Jsonb | TermKind::Pairs, "?|", false) => Strategy::HasAnyKey,
+            (TermKind::Jsonb | TermKind::Pairs, "?&", false) => Strategy::HasAllKeys,
             (TermKind::Elements, ..) if !alike(indexed.element()?, other.element()?) => return None,
             (TermKind::Elements, "@>", false) | (TermKind::Elements, "<@", true) => Strategy::ArrayContains,
             (TermKind::Elements, "<@", false) | (TermKind::Elements, "@>", true) => Strategy::ArrayContained,
@@ -140,6 +143,9 @@ impl Part<'_> {
             Strategy::JsonContains => {
                 let with_keys = self.index.term_kind(&self.index.keys[self.number]) == Some(TermKind::Jsonb);
                 TermQuery::all(self.each(jsonb::contained_terms(value, with_keys)?)?)
+            }
+            Strategy::PairsContain => {
+                TermQuery::all(self.each(value.datum::<Hstore>()?.pairs().iter().map(pair_term).collect())?)
             }
             Strategy::HasKey => TermQuery::all(keys(std::slice::from_ref(value))?),
             Strategy::HasAnyKey => TermQuery::any(keys(items()?)?),
