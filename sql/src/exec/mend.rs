@@ -193,7 +193,26 @@ impl Mender<'_> {
         Ok(entries)
     }
 
+    /// Whether more entries are stored than the rows account for.
+    async fn has_surplus(&self) -> Result<bool, Error> {
+        let (mut listing, mut right, mut stored) = (self.begin(true).await?, 0, 0);
+        let mut rows = TableRows::new(Access::whole_rows(self.table.clone()));
+        while let Some(page) = rows.next(&mut *listing).await? {
+            let missing = self.missing(&page, &mut *listing).await?.len();
+            right += self.entries_of(&page)?.len().saturating_sub(missing);
+        }
+        let mut pages = Scan::of_all(self.table, self.index.storage_id).pages();
+        while let Some(page) = pages.next(&mut *listing).await? {
+            stored += page.len();
+        }
+        Ok(stored > right)
+    }
+
     async fn remove_surplus(&self) -> Result<(), Error> {
+        // Checking each entry would extract a row's terms once for each of them.
+        if self.index.is_inverted() && !self.has_surplus().await? {
+            return Ok(());
+        }
         let mut listing = self.begin(true).await?;
         let mut pages = Scan::of_all(self.table, self.index.storage_id).pages();
         while let Some(page) = pages.next(&mut *listing).await? {

@@ -2,7 +2,7 @@
 
 use super::{Catalog, Constraint, Index, Table};
 use crate::keywords::quote_ident;
-use crate::parse::ddl::{Action, Indexed, Timing};
+use crate::parse::ddl::{Action, Indexed, Timing, option_list};
 use crate::parse::stored;
 
 /// Prints a stored expression over the table at hand.
@@ -55,14 +55,16 @@ pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: 
         format!("{shown}{class}{order}")
     });
     format!(
-        "CREATE {}{}INDEX {} ON {} USING btree ({}){}{}{}",
+        "CREATE {}{}INDEX {} ON {} USING {} ({}){}{}{}{}",
         word(index.global, "GLOBAL "),
         word(index.unique, "UNIQUE "),
         quote_ident(&index.name),
         table_name(table, omits_schema),
+        index.method.kind.name(),
         parts.collect::<Vec<_>>().join(", "),
         listed(" INCLUDE", table, &index.include),
         word(index.nulls_not_distinct, " NULLS NOT DISTINCT"),
+        word(!index.method.options.is_empty(), &format!(" WITH {}", option_list(&index.method.options))),
         index.predicate.as_ref().map(|predicate| format!(" WHERE {}", show(predicate))).unwrap_or_default(),
     )
 }

@@ -19,7 +19,19 @@ pub struct AvailableExtension {
 pub const PLPGSQL: &str = "plpgsql";
 
 /// All extensions that can be installed.
-pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 6] = [
+pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 8] = [
+    AvailableExtension {
+        name: "btree_gin",
+        version: "1.3",
+        comment: "support for indexing common datatypes in GIN",
+        functions: &[],
+    },
+    AvailableExtension {
+        name: "btree_gist",
+        version: "1.7",
+        comment: "support for indexing common datatypes in GiST",
+        functions: &[],
+    },
     AvailableExtension {
         name: "citext",
         version: "1.6",

@@ -70,9 +70,9 @@ fn is_visible(context: Context<'_>, relation: u32) -> bool {
 
 /// `pg_get_indexdef(index [, column, pretty])`: column 0 is the whole.
 pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let Some((table, index)) = context.catalog().and_then(|catalog| catalog.index(oid(&a[0]))) else {
-        return Ok(Value::Null);
-    };
+    let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
+    let Some((table, index)) = catalog.index(oid(&a[0])) else { return Ok(Value::Null) };
+    let index = catalog.with_visible_classes(&index, &context.search_path()?);
     let pretty = is_pretty(a.get(2));
     let show = |text: &str| context.deparse(table, text, None, pretty);
     let column = a.get(1).and_then(Value::as_i64).unwrap_or(0);

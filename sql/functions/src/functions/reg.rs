@@ -55,6 +55,11 @@ const HANDLERS: &[&str] = &[
     "jsonb_subscript_handler",
     "heap_tableam_handler",
     "bthandler",
+    "brinhandler",
+    "ginhandler",
+    "gisthandler",
+    "hashhandler",
+    "spghandler",
     "domain_in",
     "domain_recv",
 ];

@@ -177,6 +177,9 @@ impl Binder<'_> {
     fn usable_indexes(&self, table: &Table) -> Vec<BoundIndex> {
         let primary = table.row_index();
         let secondary = table.indexes.iter().filter(|index| !index.building && index.role != Role::Anchor);
+        // The number of entries that a search reads would tell which terms hidden rows have.
+        let hides_rows = || super::row_security::hides_rows(self.context, table);
+        let secondary = secondary.filter(|index| !(index.is_inverted() && hides_rows()));
         let bound = primary.iter().chain(secondary).filter_map(|index| self.bound_index(table, index).ok());
         bound.filter(|bound| bound.outdated_by(table).is_none()).collect()
     }

@@ -53,7 +53,7 @@ system_table! {
         "indisreplident" "bool" = false;
         "indkey" "int2vector" = column_numbers(&index);
         "indcollation" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(types::collation(&part.ty))));
-        "indclass" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(server::operator_class(part))));
+        "indclass" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(index.operator_class(part).map_or_else(|| server::operator_class(part), |class| class.oid))));
         "indoption" "int2vector" = vector(Extended::Int2Vector, index.keys.iter().map(options));
         "indexprs" "text" = expressions(sources, table, &index);
         "indpred" "text" = index.predicate.as_ref().map(|text| sources.show(table, text));
@@ -68,7 +68,7 @@ system_table! {
         "tablename" "name" by OwnerName = table.name.as_str();
         "indexname" "name" by Name = index.name.as_str();
         "tablespace" "name" = Value::Null;
-        "indexdef" "text" = index_definition(table, &index, false, &|text| sources.show(table, text));
+        "indexdef" "text" = index_definition(table, &sources.catalog.with_visible_classes(&index, &sources.context.search_path()?), false, &|text| sources.show(table, text));
     }
 }
 

@@ -40,10 +40,10 @@ impl Relation<'_> {
         self.table?.view.as_deref()
     }
 
-    fn method(&self) -> u32 {
+    fn method(&self, sources: &Sources<'_>) -> u32 {
         match self.kind {
             "r" | "m" => oids::HEAP,
-            "i" => oids::BTREE,
+            "i" => sources.catalog.index(self.oid).map_or(oids::BTREE, |(_, index)| index.method.kind.oid()),
             _ => 0,
         }
     }
@@ -130,7 +130,7 @@ system_table! {
         });
         "reloftype" "oid" = Value::Oid(0);
         "relowner" "oid" = Value::Oid(sources.owner(relation.acl).0);
-        "relam" "oid" = Value::Oid(relation.method());
+        "relam" "oid" = Value::Oid(relation.method(sources));
         "relfilenode" "oid" = Value::Oid(relation.storage);
         "reltablespace" "oid" = Value::Oid(0);
         "relpages" "int4" = relation.size.pages;
@@ -159,7 +159,10 @@ system_table! {
             "S" => sources.acl_items(relation.acl, Ok(ObjectKind::Sequence)),
             _ => Value::Null,
         };
-        "reloptions" "text[]" = super::text_array(relation.view().map(View::options).unwrap_or_default());
+        "reloptions" "text[]" = super::text_array(match sources.catalog.index(relation.oid) {
+            Some((_, index)) => index.method.options.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+            None => relation.view().map(View::options).unwrap_or_default(),
+        });
         "relpartbound" "text" = Value::Null;
     }
 }

@@ -1,8 +1,9 @@
 //! What is not about single tables: the database, access methods, tablespaces and settings.
 
 use super::{Definition, Sources, system_table};
-use crate::catalog::{IndexKey, oids};
+use crate::catalog::{IndexKey, OperatorClass, oids};
 use crate::error::{Error, SqlState};
+use crate::parse::ddl::AccessMethod;
 use crate::parse::privileges::ObjectKind;
 use crate::types::Type;
 use crate::value::Value;
@@ -54,7 +55,9 @@ system_table! {
 
 system_table! {
     METHODS = "pg_catalog"."pg_am"(2601),
-    |_sources| [(oids::HEAP, "heap", "heap_tableam_handler", "t"), (oids::BTREE, "btree", "bthandler", "i")],
+    |_sources| [(oids::HEAP, "heap", "heap_tableam_handler", "t")]
+        .into_iter()
+        .chain(AccessMethod::ALL.map(|method| (method.oid(), method.name(), method.handler(), "i"))),
     |(oid, name, handler, kind)| {
         "oid" "oid" = Value::Oid(oid);
         "amname" "name" = name;
@@ -121,19 +124,36 @@ pub fn operator_class_name(written: String, ty: &Type) -> Result<Option<String>,
     }
 }
 
+/// The classes of all index methods, without those of extensions that are not installed.
+fn classes(sources: &Sources<'_>) -> Vec<OperatorClass> {
+    let of_btree =
+        KEY_CLASSES.into_iter().chain(TEXT_CLASSES).map(|class @ (input, oid, name, family)| OperatorClass {
+            oid,
+            method: AccessMethod::Btree,
+            name,
+            input,
+            family,
+            key_type: if name == "name_ops" { 2275 } else { 0 },
+            is_default: KEY_CLASSES.contains(&class),
+            extension: None,
+        });
+    let exists = |class: &OperatorClass| class.extension.is_none_or(|name| sources.catalog.extension(name).is_some());
+    of_btree.chain(OperatorClass::all().filter(exists)).collect()
+}
+
 system_table! {
     CLASSES = "pg_catalog"."pg_opclass"(2616),
-    |_sources| KEY_CLASSES.into_iter().chain(TEXT_CLASSES),
-    |(of, oid, name, family)| {
-        "oid" "oid" = Value::Oid(oid);
-        "opcmethod" "oid" = Value::Oid(oids::BTREE);
-        "opcname" "name" = name;
+    |sources| classes(sources),
+    |class| {
+        "oid" "oid" = Value::Oid(class.oid);
+        "opcmethod" "oid" = Value::Oid(class.method.oid());
+        "opcname" "name" = class.name;
         "opcnamespace" "oid" = Value::Oid(oids::PG_CATALOG);
         "opcowner" "oid" = Value::Oid(oids::USER);
-        "opcfamily" "oid" = Value::Oid(family);
-        "opcintype" "oid" = Value::Oid(of);
-        "opcdefault" "bool" = KEY_CLASSES.contains(&(of, oid, name, family));
-        "opckeytype" "oid" = Value::Oid(if name == "name_ops" { 2275 } else { 0 });
+        "opcfamily" "oid" = Value::Oid(class.family);
+        "opcintype" "oid" = Value::Oid(class.input);
+        "opcdefault" "bool" = class.is_default;
+        "opckeytype" "oid" = Value::Oid(class.key_type);
     }
 }
 

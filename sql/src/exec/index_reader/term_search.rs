@@ -28,8 +28,10 @@ const ENTRIES_PER_ROW: usize = 8;
 const MERGED_TERMS_MAX: usize = 64;
 /// A cursor that has collected so many entries gives up, and no longer restricts the search.
 const COLLECTED_MAX: usize = 200_000;
-/// The steps between two checks for an interrupt.
-const STEPS_AT_ONCE: usize = 10_000;
+/// The steps between two checks for an interrupt, times the number of cursors.
+const STEPS_AT_ONCE: usize = 20_000;
+/// With more cursors than this, scanning the table costs less than merging them.
+const CURSORS_MAX: usize = 2000;
 
 /// The next part of a search. Row keys are given without the table's storage id.
 pub(super) enum Candidates {
@@ -208,6 +210,9 @@ impl TermSearch {
     pub(super) fn new(query: TermQuery, placement: Placement) -> TermSearch {
         let mut cursors = Vec::new();
         let root = Node::new(query, &mut cursors);
+        if cursors.len() > CURSORS_MAX {
+            return TermSearch::new(TermQuery::Everything, placement);
+        }
         TermSearch { root, cursors, placement, position: Some(Bytes::new()), step: 0, page_rows: FIRST_PAGE }
     }
 
@@ -218,7 +223,7 @@ impl TermSearch {
     /// Reads nothing once it has found a row, so that a query with a LIMIT can stop early.
     pub(super) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Candidates, Error> {
         let mut found = Vec::new();
-        for _ in 0..STEPS_AT_ONCE {
+        for _ in 0..STEPS_AT_ONCE / self.cursors.len().max(1) {
             let Some(position) = self.position.clone() else { return Ok(Candidates::Rows(found)) };
             self.cursors.iter_mut().for_each(|cursor| cursor.skip_to(&position, self.step));
             self.position = self.root.lower_bound(&self.cursors, &position).cloned();
