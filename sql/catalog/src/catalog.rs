@@ -47,7 +47,7 @@ pub use dependency::{Dependency, DependencyKind};
 pub use description::{DESCRIPTOR_LEVEL, Description, NameRow, TableStatistics};
 pub use edit::admit_key;
 pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL};
-pub use index::{Index, IndexKey, Role, Statistics, entry_value, split_entry_value};
+pub use index::{Index, IndexKey, OperatorClass, Role, Statistics, TermKind, entry_value, split_entry_value};
 pub use keys::show_values;
 pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};

@@ -13,6 +13,7 @@ pub mod expression;
 pub mod from;
 pub mod index_path;
 pub mod init_calls;
+pub mod inverted;
 pub mod level;
 pub mod locking;
 pub mod merge;

@@ -322,6 +322,7 @@ pub(super) async fn children(
     let of_rows = table.row_index();
     let complete =
         table.indexes.iter().filter(|index| !index.building && index.predicate.is_none() && index.role != Role::Anchor);
+    let complete = complete.filter(|index| !index.is_inverted());
     let parts = |index: &&Index| first_parts(index, columns, &parents[0]).len();
     let index =
         complete.chain(&of_rows).max_by_key(parts).filter(|index| parts(index) > 0 && parents.len() <= RANGES_MAX);

@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
 
 mod comment;
+mod index_method;
 mod policy;
 mod routine;
 mod schema;
@@ -8,6 +9,7 @@ mod trigger;
 mod types;
 mod view;
 
+pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
 pub use routine::{
     CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType, RoutineAction, RoutineBody,
@@ -318,6 +320,7 @@ pub enum Action {
 
 #[derive(Clone, Debug, Default)]
 pub struct IndexDefinition {
+    pub method: IndexMethod,
     pub unique: bool,
     pub nulls_not_distinct: bool,
     pub global: bool,

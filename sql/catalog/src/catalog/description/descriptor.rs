@@ -332,6 +332,7 @@ fn index_message(index: &Index) -> messages::Index {
         building: index.building,
         semantics: pack(&index.semantics),
         replaces: index.replaces,
+        method: (index.method != Default::default()).then(|| pack(&index.method)),
         keys: index.keys.iter().map(key_message).collect(),
     }
 }
@@ -351,6 +352,7 @@ fn read_index(stored: messages::Index) -> Result<Index, Error> {
         building: stored.building,
         semantics: unpack(&stored.semantics)?,
         replaces: stored.replaces,
+        method: stored.method.as_deref().map(unpack).transpose()?.unwrap_or_default(),
         keys: read_all(stored.keys, read_key)?,
         statistics: None,
     })

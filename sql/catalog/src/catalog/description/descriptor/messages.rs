@@ -214,6 +214,9 @@ pub(super) struct Index {
     pub semantics: Vec<u8>,
     #[prost(uint32, optional, tag = "14")]
     pub replaces: Option<u32>,
+    /// Absent for btree.
+    #[prost(bytes = "vec", optional, tag = "20")]
+    pub method: Option<Vec<u8>>,
 }
 
 /// A key part: the expression if there is one, else the column.
