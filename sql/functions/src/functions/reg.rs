@@ -55,7 +55,17 @@ const INTERNAL: u32 = 2281;
 pub const SUPPORT_TYPES: [(&str, u32); 3] = [("cstring", CSTRING), ("any", 2276), ("internal", INTERNAL)];
 
 /// Support functions that the catalog refers to, besides those that [`io_function`] names.
-const HANDLERS: &[&str] = &["array_subscript_handler", "jsonb_subscript_handler", "heap_tableam_handler", "bthandler"];
+const HANDLERS: &[&str] = &[
+    "array_subscript_handler",
+    "jsonb_subscript_handler",
+    "heap_tableam_handler",
+    "bthandler",
+    "brinhandler",
+    "ginhandler",
+    "gisthandler",
+    "hashhandler",
+    "spghandler",
+];
 
 /// The name of a type's `in`, `out`, `recv` or `send` function in PostgreSQL.
 pub fn io_function(ty: &Type, suffix: &str) -> String {

@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
 
 mod comment;
+mod index_method;
 mod partition;
 mod policy;
 mod routine;
@@ -9,6 +10,7 @@ mod trigger;
 mod types;
 mod view;
 
+pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
 pub use routine::{
@@ -325,6 +327,7 @@ pub enum Action {
 
 #[derive(Clone, Debug, Default)]
 pub struct IndexDefinition {
+    pub method: IndexMethod,
     pub unique: bool,
     pub nulls_not_distinct: bool,
     pub global: bool,
