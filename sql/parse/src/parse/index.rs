@@ -29,7 +29,11 @@ impl Reader<'_> {
         self.tablespace(&["TABLESPACE"])?;
         let predicate = self.predicate()?;
         let index = IndexDefinition { method, unique, nulls_not_distinct, global, keys, include, predicate };
-        Ok(Ddl { tag: "CREATE INDEX", concurrently, change: Change::CreateIndex { table, name, if_not_exists, index, only } })
+        Ok(Ddl {
+            tag: "CREATE INDEX",
+            concurrently,
+            change: Change::CreateIndex { table, name, if_not_exists, index, only },
+        })
     }
 
     fn index_method(&mut self) -> Result<AccessMethod, Stop> {

@@ -261,7 +261,7 @@ impl TermSearch {
         let of_cursors: Vec<_> = wanted.iter().map(|number| self.cursors[*number].ranges(position)).collect();
         let ranges = of_cursors.iter().flatten().map(|range| (self.placement, range.clone())).collect();
         // The number of matches is unknown, so the statement takes a snapshot instead of risking validation.
-        let scan = RangeScan { ranges, reverse: false, rows_max: self.page_rows, short: false };
+        let scan = RangeScan { ranges, reverse: false, rows_max: self.page_rows, short: false, client: true };
         self.page_rows = (self.page_rows * 2).min(PAGE_MAX);
         let mut pages = storage.scan_ranges(scan).await?.into_iter();
         for (number, ranges) in wanted.iter().zip(of_cursors) {
