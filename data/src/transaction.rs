@@ -86,8 +86,6 @@ pub struct SessionTransaction {
     queues: bool,
     /// The running statement is the whole transaction, and is not a retry.
     is_first_attempt: bool,
-    /// It is also a plain change, whose retry leaves no trace.
-    is_plain_first_attempt: bool,
     /// How its first read by key may bypass the leader.
     shortcut: Option<Shortcut>,
     optimistic: Option<Optimistic>,
@@ -152,7 +150,6 @@ impl SessionTransaction {
             repeats,
             queues,
             is_first_attempt: false,
-            is_plain_first_attempt: false,
             shortcut: None,
             optimistic: None,
             has_lock_timeout: false,
@@ -348,7 +345,7 @@ impl Transaction for SessionTransaction {
             self.database.optimism.note_conflict();
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
-        (self.has_lock_timeout, self.is_plain_first_attempt) = (options.lock_timeout.is_some(), false);
+        self.has_lock_timeout = options.lock_timeout.is_some();
         self.set_lock_timeout(options.lock_timeout);
     }
 
@@ -393,8 +390,7 @@ impl Transaction for SessionTransaction {
     }
 
     fn only_changes(&mut self) {
-        self.is_plain_first_attempt = self.may_be_optimistic();
-        self.shortcut = self.is_plain_first_attempt.then_some(Shortcut::Optimism);
+        self.shortcut = self.may_be_optimistic().then_some(Shortcut::Optimism);
     }
 
     fn is_optimistic(&mut self) -> bool {

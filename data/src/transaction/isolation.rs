@@ -207,9 +207,9 @@ impl SessionTransaction {
     }
 
     /// Advances the snapshot before a range read that the commit depends on, which must not be older than the
-    /// statement. A plain autocommit change has just taken its snapshot, and is retried if that proves too old.
+    /// statement. An optimistic statement has waited for no lock, so it can be retried if its snapshot is too old.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
-        let Some(weak) = self.weak.as_ref().filter(|_| !self.is_plain_first_attempt) else { return Ok(()) };
+        let Some(weak) = self.weak.as_ref().filter(|_| self.optimistic.is_none()) else { return Ok(()) };
         let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
         Box::pin(self.txn.catch_up_with(&behind)).await.map_err(self.fail())?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.extend(&behind));

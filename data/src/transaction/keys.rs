@@ -28,15 +28,13 @@ impl SessionTransaction {
         } else {
             self.relies_on_map().await;
         }
-        // The first lock of a statement that only now becomes optimistic is in order, so it can be awaited.
-        let may_abort = self.optimistic.is_some();
         if self.shortcut.is_some() && self.take_shortcut(keys, mode) {
             mode = ReadMode::Snapshot;
         }
         match mode {
-            ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true, may_abort)).await,
+            ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
             ReadMode::Claim if self.weak.is_some() || (self.repeats && self.queues) => {
-                return Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false, may_abort)).await;
+                return Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false)).await;
             }
             _ => self.take_cut(false).await?,
         }
@@ -104,7 +102,6 @@ impl SessionTransaction {
         keys: &[(Placement, Bytes)],
         how: RowLock,
         is_seen: bool,
-        may_abort: bool,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let skip = how.if_locked != IfLocked::Wait;
         if skip && !self.queues {
@@ -123,7 +120,7 @@ impl SessionTransaction {
             }
             Box::pin(self.lock_in_turn(keys, by_set, mode, how.if_locked, is_seen)).await?
         } else {
-            let aborts = may_abort && self.aborts_on_held_locks(keys.len()).await?;
+            let aborts = self.aborts_on_held_locks(keys.len()).await?;
             let mut batch = batch_of(keys, &by_set);
             if aborts && !batch.is_empty() {
                 self.add_skipped_lock(&mut batch);
@@ -150,6 +147,8 @@ impl SessionTransaction {
         if !is_read_committed || self.optimistic.is_some() || keys.is_empty() || next.len() > HELD_ROWS_MAX {
             return self.get_keys(keys, ReadMode::EXCLUSIVE).await.map(drop);
         }
+        // A statement that may have waited must not become optimistic.
+        self.shortcut = None;
         self.relies_on_map().await;
         let mut batch = Vec::new();
         let next: Vec<_> = next.iter().filter(|key| !keys.contains(key)).cloned().collect();
@@ -163,8 +162,8 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// Locks in all sets at once, as far as the keys are free. [`Self::validate_before_locking`] happens in the same
-    /// round trip: its requests leave first, and do not wait for the locks.
+    /// Locks in all sets at once, as far as the keys are free. [`Self::validate_before_locking`] comes first if the
+    /// locks may be awaited, so that no stale row is waited for. Otherwise it shares their round trip.
     async fn lock_batch(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
@@ -172,7 +171,11 @@ impl SessionTransaction {
         if_held: IfHeld,
         is_seen: bool,
     ) -> Result<Vec<Vec<Option<Bytes>>>, Error> {
-        let weak = self.weak.as_mut().filter(|weak| is_seen && weak.isolation == Isolation::ReadCommitted);
+        if is_seen && if_held == IfHeld::Wait {
+            self.validate_before_locking().await?;
+        }
+        let validates = is_seen && if_held == IfHeld::Abort;
+        let weak = self.weak.as_mut().filter(|weak| validates && weak.isolation == Isolation::ReadCommitted);
         let (validated, locked) = match weak.map(|weak| &mut weak.read_view.view).filter(|view| view.has_begun()) {
             Some(view) => Box::pin(join(view.validate(), self.txn.lock_sets(batch, mode, if_held))).await,
             None => (Ok(()), self.txn.lock_sets(batch, mode, if_held).await),

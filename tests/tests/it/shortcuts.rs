@@ -6,6 +6,7 @@ use anyhow::ensure;
 use futures::future::join_all;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::proxy::Link;
+use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
 const TABLE: &str =
@@ -138,5 +139,85 @@ async fn optimistic_statements_and_parallel_locks_fail_no_read_committed_transac
     let mut session = grid.session(1);
     assert_eq!(session.number("SELECT sum(n) FROM p").await.unwrap(), 3 * 3 * ROUNDS);
     assert_eq!(session.number("SELECT count(*) FROM c").await.unwrap(), 0);
+    grid.finish().await;
+}
+
+/// A READ COMMITTED session, and its process id.
+async fn read_committed(grid: &Grid, gateway: usize) -> (Session, i64) {
+    let mut session = grid.session(gateway);
+    session.batch("SET default_transaction_isolation = 'read committed'").await.unwrap();
+    let process_id = session.number("SELECT pg_backend_pid()").await.unwrap();
+    (session, process_id)
+}
+
+async fn waits_for(grid: &Grid, waiter: i64, holder: i64) {
+    eventually("the session waits for the holder", SETTLE, async || {
+        let blockers = grid.session(1).value(&format!("SELECT pg_blocking_pids({waiter})")).await?;
+        ensure!(blockers == format!("{{{holder}}}"), "it waits for {blockers}");
+        Ok(())
+    })
+    .await;
+}
+
+/// Rule 22: a retry after a lock wait would take a new view, and delete a row that came to match during the wait.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_autocommit_statement_keeps_its_view_once_it_has_waited() {
+    // For each set, one gateway has no element, and so cannot skip the lock of its first row.
+    let grid = Grid::start_with(Options { instances: 4, ..Options::default() }).await;
+    let ((mut first, first_id), (mut second, second_id)) =
+        (read_committed(&grid, 1).await, read_committed(&grid, 2).await);
+    let schema = "CREATE TABLE p (id int PRIMARY KEY, flag bool); \
+        CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p ON DELETE CASCADE, n int); CREATE INDEX ON c (p)";
+    first.batch(schema).await.unwrap();
+    for gateway in 1..=4 {
+        let (mut waiter, waiter_id) = read_committed(&grid, gateway).await;
+
+        // After the wait for its only row, it needs another held lock.
+        first.batch("TRUNCATE p, c; INSERT INTO p VALUES (1, true); INSERT INTO c VALUES (1, 1, 0)").await.unwrap();
+        first.batch("BEGIN; SELECT FROM p WHERE id = 1 FOR UPDATE").await.unwrap();
+        second.batch("BEGIN; SELECT FROM c WHERE id = 1 FOR UPDATE").await.unwrap();
+        let (deleted, ()) = tokio::join!(waiter.rows("DELETE FROM p WHERE flag RETURNING id"), async {
+            waits_for(&grid, waiter_id, first_id).await;
+            first.batch("INSERT INTO p VALUES (3, true); COMMIT").await.unwrap();
+            waits_for(&grid, waiter_id, second_id).await;
+            second.batch("COMMIT").await.unwrap();
+        });
+        assert_eq!(deleted.unwrap().len(), 1, "through instance {gateway}");
+
+        // After the wait, it must find children that the holder has added.
+        first.batch("TRUNCATE p, c; INSERT INTO p VALUES (1, true), (2, true)").await.unwrap();
+        first.batch("BEGIN; SELECT FROM p WHERE id = 2 FOR UPDATE").await.unwrap();
+        let (deleted, ()) = tokio::join!(waiter.rows("DELETE FROM p WHERE flag RETURNING id"), async {
+            waits_for(&grid, waiter_id, first_id).await;
+            let children = "INSERT INTO c SELECT g, 2, 0 FROM generate_series(1, 20) g";
+            first.batch(&format!("{children}; INSERT INTO p VALUES (3, true); COMMIT")).await.unwrap();
+        });
+        assert_eq!(deleted.unwrap().len(), 2, "through instance {gateway}");
+        assert_eq!(waiter.number("SELECT count(*) FROM c").await.unwrap(), 0);
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_with_a_stale_view_is_retried_without_waiting_for_its_rows() {
+    let grid = Grid::start().await;
+    let ((mut gate, gate_id), (mut waiter, waiter_id)) =
+        (read_committed(&grid, 1).await, read_committed(&grid, 2).await);
+    let mut holder = grid.session(3);
+    holder.batch(&format!("{TABLE}; UPDATE t SET n = 11 WHERE id = 1")).await.unwrap();
+    holder.batch("BEGIN; SELECT FROM t WHERE id = 11 FOR UPDATE").await.unwrap();
+    gate.batch("SELECT pg_advisory_lock(1)").await.unwrap();
+    waiter.batch("BEGIN; SET LOCAL statement_timeout = '20s'").await.unwrap();
+    // The advisory lock stops the statement between its reads in several sets and their validation.
+    let update = "UPDATE t SET n = -1 WHERE id = (SELECT max(n) FROM t \
+        WHERE id IN (1, 2, 3, 4, 5, 6, 7, 8) AND pg_advisory_xact_lock(1) IS NOT NULL) RETURNING id";
+    let (updated, ()) = tokio::join!(waiter.number(update), async {
+        waits_for(&grid, waiter_id, gate_id).await;
+        gate.batch("UPDATE t SET n = 12 WHERE id = 1").await.unwrap();
+        gate.batch("SELECT pg_advisory_unlock(1)").await.unwrap();
+    });
+    assert_eq!(updated.unwrap(), 12);
+    waiter.batch("COMMIT").await.unwrap();
+    holder.batch("COMMIT").await.unwrap();
     grid.finish().await;
 }

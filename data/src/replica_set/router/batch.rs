@@ -63,7 +63,10 @@ impl Receiver {
 async fn serve_all(requests: Vec<(Option<Arc<Element>>, Request)>) -> Result<Bytes, String> {
     let mut responses = Vec::with_capacity(requests.len());
     for (element, request) in requests {
-        responses.push(async move { serve(element?, request).await.ok() });
+        // A validation may scan a whole table, so each gets its own task.
+        let is_brief = matches!(request.operation, Operation::Snapshot { .. });
+        let response = async move { serve(element?, request).await.ok() };
+        responses.push(async move { if is_brief { response.await } else { tokio::spawn(response).await.ok()? } });
     }
     postcard::to_stdvec(&join_all(responses).await).map(Bytes::from).map_err(|error| error.to_string())
 }
