@@ -414,6 +414,11 @@ impl<'a> Binder<'a> {
                     if let (Some(readings), Some(at), Some(_)) = (&mut self.readings, at, user_type_of(&read)) {
                         readings.push((at, read.clone()));
                     }
+                    if let Some(name) = self.qualified_literal(&value, &read, target)
+                        && let (Some(readings), Some(at)) = (&mut self.readings, at)
+                    {
+                        readings.push((at, Value::text(name)));
+                    }
                     return Ok(if cast.is_immutable() {
                         Expr::Constant(read)
                     } else {

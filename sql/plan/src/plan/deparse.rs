@@ -9,9 +9,10 @@ use super::binder::{Binder, Typed};
 use super::domains::Declaration;
 use super::expression::Expr;
 use super::name_scope::Clause;
-use super::operators::{binary_operator, like_operator, unnested};
+use super::operators::{all_of, binary_operator, like_operator, unnested};
 use super::records::row_items;
 use super::views::print::Layout;
+use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Extension, Table};
 use crate::format::{FormatSettings, decode_text, to_text};
@@ -79,6 +80,11 @@ fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
     {
         return (format!("'{}'::regclass", name.replace('\'', "''")), Rank::Atom);
     }
+    if *ty == Type::Regtype
+        && let Some(name) = named_type(binder, value)
+    {
+        return (format!("'{}'::regtype", name.replace('\'', "''")), Rank::Atom);
+    }
     // Words are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
     let is_time = ty.category() == Category::DateTime;
     let settings = if is_time { binder.context.format() } else { &settings };
@@ -92,10 +98,20 @@ fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
         Value::Null => format!("NULL::{name}"),
         Value::Bool(truth) => truth.to_string(),
         Value::Int32(0..) => text,
-        Value::Numeric(_) if text.contains('.') && !text.starts_with('-') => text,
+        Value::Numeric(_) if text.contains('.') && !text.starts_with('-') && ty.modifier() < 0 => text,
         _ => format!("'{}'::{name}", text.replace('\'', "''")),
     };
     (text, Rank::Atom)
+}
+
+/// The session's name for the type that a `regtype` literal names.
+fn named_type(binder: &Binder<'_>, literal: &Value) -> Option<String> {
+    let cast = resolve_cast(&Type::Unknown, &Type::Regtype, CastContext::Explicit).ok()?;
+    let Value::Oid(oid) = cast.apply(binder.context, literal.clone()).ok()? else { return None };
+    match binder.catalog.type_by_oid(oid) {
+        Some(found) => Some(binder.catalog.visible_type_name(&binder.context.search_path().ok()?, found)),
+        None => Some(Type::from_oid(oid)?.regtype_name()),
+    }
 }
 
 fn type_name(binder: &Binder<'_>, ty: &Type) -> String {
@@ -167,8 +183,20 @@ impl Printer<'_> {
     }
 
     fn array(&mut self, items: &[ast::Expr], ty: &Type) -> Option<Piece> {
+        let has_subarrays = items.iter().any(|item| self.bind(item).is_some_and(|item| item.ty.element().is_some()));
+        let ty = if has_subarrays && ty.element().is_none() { &ty.clone().array() } else { ty };
         let items = items.iter().map(|item| self.unified(item, ty)).collect::<Option<Vec<_>>>()?;
         Some((format!("ARRAY[{}]", items.join(", ")), Rank::Atom))
+    }
+
+    /// The items of an array constructor, if none has a type of its own.
+    fn literal_items<'e>(&mut self, expr: &'e ast::Expr) -> Option<&'e [ast::Expr]> {
+        let ast::Expr::Array(array) = unnested(expr) else { return None };
+        array
+            .elem
+            .iter()
+            .all(|item| self.bind(item).is_some_and(|it| it.ty == Type::Unknown))
+            .then_some(&array.elem[..])
     }
 
     pub(super) fn list<'e>(&mut self, items: impl Iterator<Item = (&'e ast::Expr, &'e Type)>) -> Option<String> {
@@ -189,6 +217,12 @@ impl Printer<'_> {
     pub(super) fn form(&mut self, expr: &ast::Expr) -> Option<Piece> {
         use ast::Expr as E;
 
+        if let Some(items) = row_items(expr) {
+            return Some((
+                format!("ROW({})", self.list(items.iter().zip(std::iter::repeat(&Type::Unknown)))?),
+                Rank::Atom,
+            ));
+        }
         let Typed { expr: bound, ty, .. } = self.bind(expr)?;
         let test = |printer: &mut Self, operand, words| {
             Some((format!("{} IS {words}", printer.operand(operand, Rank::Atom)?), Rank::Operator))
@@ -221,10 +255,21 @@ impl Printer<'_> {
             (E::Value(_) | E::Interval(_) | E::UnaryOp { .. }, Expr::Constant(value)) => {
                 constant(&self.binder, value, if ty == Type::Unknown { &Type::Text } else { &ty })
             }
+            (E::TypedString(typed), _) if ty.modifier() >= 0 => {
+                constant(&self.binder, &Value::text(typed.value.value.clone().into_string()?), &ty)
+            }
             (E::TypedString(typed), _) => self.converted(&E::Value(typed.value.clone()), &ty)?,
             (E::Interval(interval), _) => self.converted(&interval.value, &ty)?,
             (E::Cast { expr: operand, .. }, _) if matches!(unnested(operand), E::Array(array) if array.elem.is_empty()) => {
                 (format!("ARRAY[]::{}", self.binder.visible_type_name(&ty)), Rank::Atom)
+            }
+            // A cast of the whole array would convert from text, which is not immutable for every type.
+            (E::Cast { expr: operand, .. }, _) if ty.modifier() < 0 && self.literal_items(operand).is_some() => {
+                let items = self.literal_items(operand)?;
+                match ty.element() {
+                    Some(element) => self.array(items, element)?,
+                    None => self.piece(operand).map(|piece| self.cast(piece, &ty))?,
+                }
             }
             (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
                 Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&self.binder, &value, &ty),
@@ -235,9 +280,9 @@ impl Printer<'_> {
                 let rank = if *op == BinaryOperator::And { Rank::And } else { Rank::Or };
                 let first = match unnested(left) {
                     E::BinaryOp { op: before, .. } if before == op => self.piece(left)?.0,
-                    _ => self.operand(left, rank)?,
+                    _ => self.condition(left, rank)?,
                 };
-                (format!("{first} {op} {}", self.operand(right, rank)?), rank)
+                (format!("{first} {op} {}", self.condition(right, rank)?), rank)
             }
             (E::BinaryOp { left, op, right }, _) => self.binary(left, binary_operator(op).ok()?, right)?,
             (
@@ -252,21 +297,24 @@ impl Printer<'_> {
                     (self.binary(expr, BinaryOp::GreaterEqual, low)?, self.binary(expr, BinaryOp::LessEqual, high)?);
                 (format!("{} AND {}", self.within(low, Rank::And), self.within(high, Rank::And)), Rank::And)
             }
-            (E::In { expr, target: ast::InTarget::List(list), negated, .. }, _) => self.among(expr, list, *negated)?,
+            (E::In { expr, target: ast::InTarget::List(list), negated, .. }, _) if row_items(expr).is_none() => {
+                self.among(expr, list, *negated)?
+            }
             (E::AnyOp { left, right, .. } | E::AllOp { left, right, .. }, Expr::Quantified(any)) => {
-                let symbol = self.operator_symbol(&any.op);
-                let (left, right) = (self.operand(left, Rank::Atom)?, self.operand(right, Rank::Loose)?);
-                (format!("{left} {symbol} {} ({right})", if any.all { "ALL" } else { "ANY" }), Rank::Loose)
+                self.quantified(left, &any.op, any.all, right)?
+            }
+            (E::Like { expr, pattern, .. } | E::ILike { expr, pattern, .. }, Expr::Quantified(any)) => {
+                self.quantified(expr, &any.op, any.all, all_of(pattern).unwrap_or(pattern))?
             }
             (E::Array(array), _) => self.array(&array.elem, ty.element()?)?,
             (E::UnaryOp { op: UnaryOperator::Not, expr }, _) => {
-                (format!("NOT {}", self.operand(expr, Rank::Operator)?), Rank::And)
+                (format!("NOT {}", self.condition(expr, Rank::Operator)?), Rank::And)
             }
             (E::UnaryOp { op, expr }, _) => (format!("{op} {}", self.operand(expr, Rank::Atom)?), Rank::Operator),
             (E::IsNull(operand), _) => test(self, operand, "NULL")?,
             (E::IsNotNull(operand), _) => test(self, operand, "NOT NULL")?,
-            (E::IsTrue(operand), _) => test(self, operand, "TRUE")?,
-            (E::IsFalse(operand), _) => test(self, operand, "FALSE")?,
+            (E::IsTrue(operand), _) => (self.condition(operand, Rank::Atom)? + " IS TRUE", Rank::Operator),
+            (E::IsFalse(operand), _) => (self.condition(operand, Rank::Atom)? + " IS FALSE", Rank::Operator),
             (E::Function(call), _) => (self.call(call, &bound, &ty)?, Rank::Atom),
             _ if self.layout.is_some() => return None,
             _ => self.as_in_query(expr).unwrap_or_else(|| (expr.to_string(), Rank::Loose)),
@@ -296,6 +344,20 @@ impl Printer<'_> {
         };
         let symbol = self.operator_symbol(&function);
         Some((format!("{} {symbol} {}", self.within(left, on_left), self.within(right, on_right)), rank))
+    }
+
+    /// `left op ANY (array)` or `left op ALL (array)`.
+    fn quantified(&mut self, left: &ast::Expr, op: &BinaryFn, is_all: bool, array: &ast::Expr) -> Option<Piece> {
+        let left = if op.left.is_record() { self.piece(left)? } else { self.converted(left, &operand_type(&op.left))? };
+        let array = match self.bind(array)?.ty {
+            Type::Unknown => self.converted(array, &operand_type(&op.right).array())?,
+            _ => self.piece(array)?,
+        };
+        let (left, array) = (self.within(left, Rank::Atom), self.within(array, Rank::Loose));
+        Some((
+            format!("{left} {} {} ({array})", self.operator_symbol(op), if is_all { "ALL" } else { "ANY" }),
+            Rank::Loose,
+        ))
     }
 
     /// The schema of an extension, unless the search path includes it.
@@ -379,13 +441,21 @@ impl Printer<'_> {
         if let Some((name, types)) = routine {
             return Some(format!("{name}({})", self.list(arguments.zip(&types))?));
         }
+        let untyped = std::iter::repeat(&Type::Unknown);
         Some(match bound {
+            _ if matches!(&name[..], "current_time" | "current_timestamp" | "localtime" | "localtimestamp") => {
+                format!("{}({})", name.to_uppercase(), self.list(arguments.zip(untyped))?)
+            }
             // In an ICU collation these two are bound as a function of one sort key.
             Expr::Function(function, _) if !matches!(&name[..], "greatest" | "least") => {
                 let name = self.qualified_function(&name, &function.arguments).unwrap_or_else(|| quote_ident(&name));
                 format!("{name}({})", self.list(arguments.zip(&function.arguments))?)
             }
-            _ => format!("{}({})", name.to_uppercase(), self.list(arguments.zip(std::iter::repeat(result)))?),
+            _ if matches!(&name[..], "coalesce" | "nullif" | "greatest" | "least") => {
+                format!("{}({})", name.to_uppercase(), self.list(arguments.zip(std::iter::repeat(result)))?)
+            }
+            // Binding has replaced the call, so the types of its parameters are not known.
+            _ => format!("{}({})", quote_ident(&name), self.list(arguments.zip(untyped))?),
         })
     }
 }

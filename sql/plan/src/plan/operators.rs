@@ -619,7 +619,7 @@ pub(super) fn like_operator(insensitive: bool, negated: bool) -> &'static Binary
 }
 
 /// The array or query of `ALL (…)` behind LIKE, which the library takes for a function.
-fn all_of(pattern: &ast::Expr) -> Option<&ast::Expr> {
+pub(super) fn all_of(pattern: &ast::Expr) -> Option<&ast::Expr> {
     let ast::Expr::Function(function) = pattern else { return None };
     let ([ast::ObjectNamePart::Identifier(name)], ast::FunctionArguments::List(list)) =
         (&function.name.0[..], &function.args)

@@ -7,14 +7,17 @@ use super::domains::Declaration;
 use super::name_scope::Clause;
 use super::triggers::trigger_level;
 use crate::cast::CastContext;
+use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
 use crate::error::{Error, SqlState};
+use crate::extended::reg::NamedOid;
 use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
 use crate::parse::ddl::Indexed;
 use crate::parse::qualified::check_parts;
 use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
 use crate::parse::{Positions, fold, stored};
-use crate::types::Type;
+use crate::types::{Extended, Type};
+use crate::value::Value;
 
 /// The composite type of a table's rows.
 pub(super) fn row_type(table: &Table) -> Type {
@@ -102,6 +105,25 @@ impl<'a> Binder<'a> {
             (Some(found), Ok(path)) => self.catalog.visible_type_name(&path, found),
             _ => ty.to_string(),
         }
+    }
+
+    /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that stored
+    /// text does not depend on the search path. `read` is the value of the literal.
+    pub(super) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
+        self.readings.as_ref()?;
+        if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {
+            let found = self.catalog.type_by_oid(*oid)?;
+            return Some(
+                qualified_name(found.schema_name(), found.object.name()) + if found.is_array { "[]" } else { "" },
+            );
+        }
+        let arguments = match ty.extended()? {
+            Extended::Regproc => "",
+            Extended::Regprocedure => written.as_str().and_then(|text| text.get(text.find('(')?..))?,
+            _ => return None,
+        };
+        let routine = self.catalog.routine(read.datum::<NamedOid>().ok()?.oid)?;
+        Some(qualified_name(&routine.schema.name, &routine.name) + arguments)
     }
 
     /// The session's name for the domain that `written` names, if it names one.

@@ -185,7 +185,7 @@ impl Printer<'_> {
         Some(self.within(piece?, Rank::Loose))
     }
 
-    pub(super) fn condition(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
+    pub(in crate::plan) fn condition(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
         match unnested(expr) {
             ast::Expr::Value(_) => self.literal_as(expr, &Type::Bool),
             _ => self.operand(expr, least),
