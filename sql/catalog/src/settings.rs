@@ -189,6 +189,23 @@ impl View {
     /// # Errors
     /// As [`Settings::set`].
     pub fn as_default(&self, name: &str, parts: &[String]) -> Result<String, Error> {
+        self.joined_as_default(name, &join(name, parts))
+    }
+
+    /// The current value as it is kept for later sessions: FROM CURRENT.
+    ///
+    /// # Errors
+    /// As [`Settings::set`], and 42704 for an unknown setting.
+    pub fn current_as_default(&self, name: &str) -> Result<String, Error> {
+        match self.get(name).ok_or_else(|| unknown_setting(name))? {
+            // SET has no syntax for an empty list.
+            current if current.is_empty() => self.as_default(name, &[current]),
+            // A list is quoted already.
+            current => self.joined_as_default(name, &current),
+        }
+    }
+
+    fn joined_as_default(&self, name: &str, value: &str) -> Result<String, Error> {
         if OF_TRANSACTION.contains(&name)
             || name == "session_authorization"
             || find(name).is_some_and(|known| known.kind == Kind::Fixed)
@@ -204,11 +221,7 @@ impl View {
                 error
             });
         }
-        match parts {
-            // FROM CURRENT: a list is quoted already.
-            [current] if self.get(name).as_ref() == Some(current) => self.changed(name, current),
-            parts => self.changed(name, &join(name, parts)),
-        }
+        self.changed(name, value)
     }
 
     /// These settings under the SET clauses of a routine.

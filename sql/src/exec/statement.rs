@@ -18,7 +18,7 @@ use crate::error::{Error, SqlState};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Role, SetDefault, SetValue, Statement};
 use crate::plan::{Body, Plan};
-use crate::settings::{check_privilege, unknown_setting};
+use crate::settings::check_privilege;
 use crate::storage::{Database, Durability, Transaction, TransactionOptions, current_catalog, repeated};
 use crate::value::Row;
 
@@ -317,9 +317,7 @@ async fn set_default(
     name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;
     let value = match (name, &statement.value) {
         (Some(name), Some(SetValue::Values(parts))) => Some(settings.as_default(name, parts)?),
-        (Some(name), None) => {
-            Some(settings.as_default(name, &[settings.get(name).ok_or_else(|| unknown_setting(name))?])?)
-        }
+        (Some(name), None) => Some(settings.current_as_default(name)?),
         _ => None,
     };
     context.remembered.coordination.change_default(role, name, value, rights.is_superuser, transaction).await

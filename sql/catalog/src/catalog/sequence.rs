@@ -24,6 +24,9 @@ pub struct Sequence {
     pub counter: u128,
     /// What that counter begins with, and whether that number is taken.
     pub first: (i64, bool),
+    /// Declared UNLOGGED. Only the catalogs show it: storage is the same.
+    #[serde(skip)]
+    pub is_unlogged: bool,
     #[serde(skip)]
     pub acl: super::Acl,
     #[serde(skip)]
@@ -68,6 +71,7 @@ impl Sequence {
             steps,
             version: 0,
             owner: None,
+            is_unlogged: false,
             counter: 0,
             first: (1, false),
             acl: Default::default(),

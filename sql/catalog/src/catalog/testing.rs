@@ -10,6 +10,7 @@ pub fn table(id: u32, name: &str) -> Table {
         name: name.to_owned(),
         ty: Type::Int32,
         domain: None,
+        options: Vec::new(),
         collation: None,
         not_null,
         default: None,

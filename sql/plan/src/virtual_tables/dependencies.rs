@@ -144,7 +144,7 @@ fn comments<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (Identity, String
         let mut comments = object.comments().clone();
         if let Object::Table(table) = object {
             for part in [Part::Whole].into_iter().chain(table.indexes.iter().map(|index| Part::Index(index.id))) {
-                if let Some(marker) = Marker::of(table, part) {
+                if let Some(marker) = Marker::shown(table, part) {
                     comments.insert(part, marker.append_to(table.comments.get(&part).map(String::as_str), table));
                 }
             }

@@ -20,6 +20,8 @@ pub enum Marker {
     Hash(Vec<usize>),
     /// A GLOBAL index.
     Global,
+    /// The default. It follows a user's comment whose last line would otherwise be read as a marker.
+    Default,
 }
 
 impl Marker {
@@ -30,11 +32,22 @@ impl Marker {
             (Part::Whole, Distribution::Hash(columns)) if *columns != table.declared_key() => {
                 Some(Marker::Hash(columns.clone()))
             }
-            (Part::Index(id), _) => {
-                table.index(id).filter(|index| index.global && index.role == Role::Plain).map(|_| Marker::Global)
-            }
+            (Part::Index(id), _) => table
+                .index(id)
+                .filter(|index| index.global && matches!(index.role, Role::Plain | Role::Unique))
+                .map(|_| Marker::Global),
             _ => None,
         }
+    }
+
+    /// The marker that `pg_description` shows after the stored comment.
+    pub(super) fn shown(table: &Table, part: Part) -> Option<Marker> {
+        Marker::of(table, part).or_else(|| {
+            let comment = table.comments.get(&part)?;
+            // Without a primary key, a restore leaves such a comment as it is.
+            let is_inert = part == Part::Whole && table.primary_key.is_none() && awaits_key(table, comment);
+            split_marker(table, comment).filter(|_| !is_inert).map(|_| Marker::Default)
+        })
     }
 
     /// A comment with this marker as its last line.
@@ -42,6 +55,7 @@ impl Marker {
         let words = match self {
             Marker::Duplicate => "DUPLICATE".to_owned(),
             Marker::Global => "GLOBAL".to_owned(),
+            Marker::Default => "DEFAULT".to_owned(),
             Marker::Hash(columns) => {
                 let ids = Vec::from_iter(columns.iter().map(|position| table.columns[*position].id));
                 format!("{HASH}{})", column_list(table, &ids))
@@ -65,6 +79,17 @@ fn columns(table: &Table, mut list: &str) -> Option<Vec<usize>> {
     Some(found).filter(|found| !found.is_empty())
 }
 
+/// Whether a comment ends with a hash marker, followed by any number of DEFAULT markers. Its last marker is applied when
+/// the table gets its primary key.
+pub fn awaits_key(table: &Table, mut comment: &str) -> bool {
+    loop {
+        match split_marker(table, comment) {
+            Some((Some(rest), Marker::Default)) => comment = rest,
+            other => return matches!(other, Some((_, Marker::Hash(_)))),
+        }
+    }
+}
+
 /// Splits a comment on a table or one of its indexes into the user's text and a valid marker, if it ends with one.
 pub fn split_marker<'a>(table: &Table, comment: &'a str) -> Option<(Option<&'a str>, Marker)> {
     let (text, words) = comment.strip_suffix(']')?.rsplit_once(START)?;
@@ -72,6 +97,7 @@ pub fn split_marker<'a>(table: &Table, comment: &'a str) -> Option<(Option<&'a s
     let marker = match words {
         "DUPLICATE" => Marker::Duplicate,
         "GLOBAL" => Marker::Global,
+        "DEFAULT" if text.is_some() => Marker::Default,
         _ => Marker::Hash(columns(table, words.strip_prefix(HASH)?)?),
     };
     Some((text, marker))

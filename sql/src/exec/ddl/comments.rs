@@ -5,7 +5,7 @@ use super::names::of_kind;
 use crate::catalog::{Address, Comments, Distribution, Object, Part, Role, Table, TypeKind, admit_key};
 use crate::error::Error;
 use crate::parse::ddl::{CommentTarget, TypeName};
-use crate::virtual_tables::{Marker, split_marker};
+use crate::virtual_tables::{Marker, awaits_key, split_marker};
 
 impl Editor<'_> {
     /// Sets a comment, or removes it.
@@ -51,9 +51,14 @@ impl Editor<'_> {
     ) -> Result<Option<&'t str>, Error> {
         let Some(table) = self.context.catalog.table_by_id(object).cloned() else { return Ok(text) };
         let Some((rest, marker)) = text.and_then(|text| split_marker(&table, text)) else { return Ok(text) };
-        let is_plain = |id| table.index(id).is_some_and(|index| index.role == Role::Plain && !index.building);
+        let may_be_global = |id| {
+            table.index(id).is_some_and(|index| matches!(index.role, Role::Plain | Role::Unique) && !index.building)
+        };
+        let awaits_key = table.primary_key.is_none() && text.is_some_and(|text| awaits_key(&table, text));
         match (&marker, part, target) {
             _ if Marker::of(&table, part).as_ref() == Some(&marker) => {}
+            (Marker::Default, Part::Whole, _) if !awaits_key => {}
+            (Marker::Default, Part::Index(id), _) if table.indexes.iter().any(|index| index.id == id) => {}
             (Marker::Duplicate, Part::Whole, _) if table.has_storage() && table.primary_key.is_none() => {
                 let mut new = Table { distribution: Distribution::Duplicate, ..Table::clone(&table) };
                 match &table.view {
@@ -65,7 +70,7 @@ impl Editor<'_> {
                     }
                 }
             }
-            (Marker::Global, Part::Index(id), CommentTarget::Relation(_, name)) if is_plain(id) => {
+            (Marker::Global, Part::Index(id), CommentTarget::Relation(_, name)) if may_be_global(id) => {
                 self.edit(object, |table| {
                     table.indexes.iter_mut().filter(|index| index.id == id).for_each(|index| index.global = true)
                 })?;
@@ -80,13 +85,18 @@ impl Editor<'_> {
     /// the marker has stayed in the comment until now.
     pub(super) async fn apply_hash_marker(&mut self, table: &mut Table) -> Result<(), Error> {
         let Some(comment) = table.comments.get(&Part::Whole).cloned() else { return Ok(()) };
-        let Some((rest, Marker::Hash(columns))) = split_marker(table, &comment) else { return Ok(()) };
-        if table.distribution == Distribution::Duplicate || columns.iter().any(|at| !table.columns[*at].not_null) {
+        if table.distribution == Distribution::Duplicate || !awaits_key(table, &comment) {
             return Ok(());
         }
-        admit_key("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
-        self.extend_row_key(table, &columns).await?;
-        table.distribution = Distribution::Hash(columns);
+        let Some((rest, marker)) = split_marker(table, &comment) else { return Ok(()) };
+        if let Marker::Hash(columns) = marker {
+            if columns.iter().any(|at| !table.columns[*at].not_null) {
+                return Ok(());
+            }
+            admit_key("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
+            self.extend_row_key(table, &columns).await?;
+            table.distribution = Distribution::Hash(columns);
+        }
         match rest {
             Some(rest) => table.comments.insert(Part::Whole, rest.to_owned()),
             None => table.comments.remove(&Part::Whole),

@@ -189,9 +189,7 @@ impl Editor<'_> {
                 }
                 SettingClause::Set(name, SetValue::Default) => (name, None),
                 SettingClause::Set(name, SetValue::Values(parts)) => (name, Some(current.as_default(name, parts)?)),
-                SettingClause::FromCurrent(name) => {
-                    (name, Some(current.as_default(name, &Vec::from_iter(current.get(name)))?))
-                }
+                SettingClause::FromCurrent(name) => (name, Some(current.current_as_default(name)?)),
             };
             check_privilege(name, self.rights.is_superuser)?;
             let at = routine.settings.iter().position(|(known, _)| known == name);

@@ -62,6 +62,7 @@ impl Editor<'_> {
         let acl = self.default_acl(ObjectKind::Sequence, Some(&table.schema), table.acl.owner.clone());
         self.save_sequence(Sequence {
             owner: Some((table.id, column.id)),
+            is_unlogged: table.is_unlogged,
             acl,
             schema: table.schema.clone(),
             ..sequence
@@ -97,6 +98,7 @@ impl Editor<'_> {
         if options.name.is_some() {
             return Err(Error::syntax("invalid sequence option SEQUENCE NAME"));
         }
+        sequence.is_unlogged = options.is_unlogged.unwrap_or(sequence.is_unlogged) && self.has_descriptors();
         match &options.owned_by {
             None => {}
             Some(_) if self.context.catalog.identity_of(&sequence).is_some() => {
