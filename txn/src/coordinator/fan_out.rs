@@ -50,7 +50,7 @@ impl Shared {
             let (sender, clock) = (self.sender(), self.clock.now());
             let requests = calls
                 .iter()
-                .map(|(link, operation)| (link.set, self.request(link, sender.clone(), clock, operation.clone())))
+                .map(|(link, operation)| (link.set, self.request(link, sender, clock, operation.clone())))
                 .collect();
             let responses = tokio::time::timeout(self.config.batch_timeout, self.sets.call_batch(instance, requests));
             for (((link, _), reply), response) in
