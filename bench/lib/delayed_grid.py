@@ -59,7 +59,7 @@ class DelayedGrid(LocalGrid):
         super().__init__(program, folder, first_port, instances=3)
         base = free_ports(3, self.peer_ports[-1] + 1)
         self.advertised_ports = [*range(base, base + 3)]
-        self.proxies = DelayProxies(dict(zip(self.advertised_ports, self.peer_ports)))
+        self.proxies = DelayProxies(dict(zip(self.advertised_ports, self.peer_ports, strict=True)))
 
     def stop(self) -> None:
         super().stop()

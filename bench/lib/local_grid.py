@@ -27,7 +27,8 @@ class LocalGrid(Server):
         return ",".join(f"127.0.0.1:{port}" for port in self.advertised_ports[:MANAGERS])
 
     def start(self, replica_sets: int) -> None:
-        for number, (sql, peer, advertised) in enumerate(zip(self.ports, self.peer_ports, self.advertised_ports), 1):
+        ports = zip(self.ports, self.peer_ports, self.advertised_ports, strict=True)
+        for number, (sql, peer, advertised) in enumerate(ports, 1):
             options = {
                 "host": f"host{number}",
                 "data": f"{self.folder}/{number}",

@@ -153,7 +153,8 @@ def compare_cpu(arguments: argparse.Namespace) -> bool:
 def benchmark() -> bool:
     arguments = parse_arguments()
     parts = {"trips": count_round_trips, "cpu": compare_cpu}
-    return all([part(arguments) for name, part in parts.items() if arguments.only in (None, name)])
+    met = [part(arguments) for name, part in parts.items() if arguments.only in (None, name)]
+    return all(met)
 
 
 if __name__ == "__main__":
