@@ -164,6 +164,9 @@ pub struct Table {
     pub row_security: bool,
     #[serde(skip)]
     pub forces_row_security: bool,
+    /// Declared UNLOGGED. Only the catalogs show it: storage is the same.
+    #[serde(skip)]
+    pub is_unlogged: bool,
     /// The foreign keys that changes of this table neither check nor act on, after DISABLE TRIGGER ALL.
     #[serde(skip)]
     pub disabled_foreign_keys: Vec<u32>,
@@ -202,6 +205,9 @@ pub struct Column {
     /// The name of its collation: `C`, `POSIX` or one of ICU. `None` for the default, which is byte order too.
     #[serde(skip)]
     pub collation: Option<Arc<str>>,
+    /// `attoptions`, as `name=value`. They have no effect.
+    #[serde(skip)]
+    pub options: Vec<String>,
     /// NULL is refused.
     pub not_null: bool,
     /// DEFAULT, or what GENERATED works out, as SQL text.

@@ -41,7 +41,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use markers::{Marker, split_marker};
+pub use markers::{Marker, awaits_key, split_marker};
 pub use resolve::{Resolved, relation_name, resolve, search};
 pub(crate) use selection::Key;
 pub use selection::Selection;

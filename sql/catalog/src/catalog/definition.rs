@@ -17,8 +17,10 @@ pub fn column_list(table: &Table, ids: &[usize]) -> String {
 pub fn index_columns(table: &Table, index: &Index, show: Show<'_>) -> Vec<String> {
     let parts = index.keys.iter().map(|part| match &part.indexed {
         Indexed::Column(id) => column_list(table, &[*id]),
-        Indexed::Expression(text) if !stored::is_call(text) => format!("({})", show(text)),
-        Indexed::Expression(text) => show(text),
+        Indexed::Expression(text) => match show(text) {
+            shown if stored::is_call(&shown) && !shown.starts_with("ROW(") => shown,
+            shown => format!("({shown})"),
+        },
     });
     parts.chain(index.include.iter().map(|id| column_list(table, &[*id]))).collect()
 }

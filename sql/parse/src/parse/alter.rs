@@ -31,6 +31,12 @@ impl Reader<'_> {
         if kind != RelationKind::Index && self.words(&["SET", "SCHEMA"]) {
             return Ok(Change::SetSchema { kind, name, if_exists, to: self.identifier()? });
         }
+        if kind == RelationKind::Sequence
+            && let Some(is_unlogged) = self.logging_action()
+        {
+            let options = SequenceOptions { is_unlogged: Some(is_unlogged), ..Default::default() };
+            return Ok(Change::AlterSequence { name, if_exists, options });
+        }
         if matches!(kind, RelationKind::Index | RelationKind::Sequence) && self.storage_action()? {
             return Ok(Change::AlterTable {
                 name,
@@ -106,6 +112,9 @@ impl Reader<'_> {
         } else if self.word("ALTER") {
             self.word("COLUMN");
             let column = self.identifier()?;
+            if let Some(options) = self.column_parameters()? {
+                return Ok(AlterOperation::SetColumnOptions(column, options));
+            }
             if self.column_storage_action()? {
                 return Ok(AlterOperation::Ignored { column: Some(column) });
             }
@@ -123,6 +132,8 @@ impl Reader<'_> {
             operation
         } else if let Some(operation) = self.view_operation()? {
             operation
+        } else if let Some(is_unlogged) = self.logging_action() {
+            AlterOperation::SetUnlogged(is_unlogged)
         } else if self.storage_action()? {
             AlterOperation::Ignored { column: None }
         } else {

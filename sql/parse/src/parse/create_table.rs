@@ -55,6 +55,7 @@ impl CreateTable {
             partition_of: None,
             likes,
             on_commit: None,
+            is_unlogged: false,
             query: None,
         }
     }
@@ -93,11 +94,13 @@ impl Reader<'_> {
             return if matches!(persistence, Persistence::Permanent) { Ok(None) } else { self.unexpected() };
         }
         let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), persistence.qualify(self.table_name()?)?);
+        let is_unlogged = matches!(persistence, Persistence::Unlogged);
         if !is_table {
-            let options = self.sequence_options()?;
+            let mut options = self.sequence_options()?;
+            options.is_unlogged = Some(is_unlogged);
             return Ok(Some(("CREATE SEQUENCE", Change::CreateSequence { name, if_not_exists, options })));
         }
-        let mut create = CreateTable::new(name, if_not_exists);
+        let mut create = CreateTable { is_unlogged, ..CreateTable::new(name, if_not_exists) };
         let tag = if self.has_query() {
             self.table_query(&mut create).map(|()| "CREATE TABLE AS")?
         } else {
@@ -159,6 +162,7 @@ impl Reader<'_> {
             (false, false) => Persistence::Permanent,
         };
         let mut create = CreateTable::new(persistence.qualify(TableName::new(&parts.into(), self.positions)?)?, false);
+        create.is_unlogged = matches!(persistence, Persistence::Unlogged);
         create.query = Some(TableQuery { query, column_names: Vec::new(), with_data: true });
         let change = Change::CreateTable(create);
         Ok(Statement::Ddl(Box::new(Ddl { tag: "SELECT INTO", concurrently: false, change })))

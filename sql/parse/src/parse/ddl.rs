@@ -188,6 +188,7 @@ pub struct CreateTable {
     pub partition_of: Option<Box<PartitionOf>>,
     pub likes: Vec<Like>,
     pub on_commit: Option<OnCommit>,
+    pub is_unlogged: bool,
     /// For CREATE TABLE AS and SELECT INTO, which define no columns of their own.
     pub query: Option<TableQuery>,
 }
@@ -362,6 +363,7 @@ pub struct SequenceOptions {
     pub restart: Option<Option<i64>>,
     pub cache: Option<i64>,
     pub cycle: Option<bool>,
+    pub is_unlogged: Option<bool>,
     pub owned_by: Option<Option<(TableName, String)>>,
     /// SEQUENCE NAME, of an identity column.
     pub name: Option<TableName>,
@@ -398,6 +400,10 @@ pub enum AlterOperation {
     ForceRowSecurity(bool),
     SetViewOptions(Vec<ViewOption>),
     Partition(PartitionAction),
+    /// SET UNLOGGED or SET LOGGED.
+    SetUnlogged(bool),
+    /// `ALTER COLUMN … SET (…)`, or `RESET (…)` for the options without a value.
+    SetColumnOptions(String, Vec<(String, Option<String>)>),
     /// A storage option, which has no effect. The column that it names must exist.
     Ignored {
         column: Option<String>,

@@ -40,6 +40,8 @@ const RELATION_PARAMETERS: &[&str] = &[
 ];
 const COLUMN_PARAMETERS: &[&str] = &["n_distinct", "n_distinct_inherited"];
 
+type ColumnOptions = Vec<(String, Option<String>)>;
+
 fn invalid(message: String) -> Stop {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into()
 }
@@ -129,11 +131,42 @@ impl Reader<'_> {
         if known.contains(&name.as_str()) { Ok(true) } else { Err(invalid(format!("invalid {kind} \"{name}\""))) }
     }
 
+    /// True for SET UNLOGGED and false for SET LOGGED, if one comes next.
+    pub(super) fn logging_action(&mut self) -> Option<bool> {
+        if self.words(&["SET", "UNLOGGED"]) { Some(true) } else { self.words(&["SET", "LOGGED"]).then_some(false) }
+    }
+
+    /// `SET (…)` or `RESET (…)` of a column, if it comes next. RESET gives no values.
+    pub(super) fn column_parameters(&mut self) -> Result<Option<ColumnOptions>, Stop> {
+        if self.parser.peek_nth_token_ref(1).token != Token::LParen {
+            return Ok(None);
+        }
+        let is_reset = self.word("RESET");
+        if !is_reset && !self.word("SET") {
+            return Ok(None);
+        }
+        let option = |reader: &mut Self| {
+            let name = reader.parameter_name()?;
+            if is_reset {
+                return Ok((name, None));
+            }
+            if !COLUMN_PARAMETERS.contains(&name.as_str()) {
+                return Err(invalid(format!("unrecognized parameter \"{name}\"")));
+            }
+            let value =
+                if reader.parser.consume_token(&Token::Eq) { reader.setting_value()? } else { "true".to_owned() };
+            match value.parse::<f64>() {
+                Ok(-1.0..=f64::MAX) => Ok((name, Some(value))),
+                Ok(_) => Err(invalid(format!("value {value} out of bounds for option \"{name}\""))),
+                Err(_) => Err(invalid(format!("invalid value for floating point option \"{name}\": {value}"))),
+            }
+        };
+        self.in_parentheses(|reader| reader.list(option)).map(Some)
+    }
+
     /// An action of ALTER TABLE, INDEX or SEQUENCE on storage, if one comes next.
     pub(super) fn storage_action(&mut self) -> Result<bool, Stop> {
-        Ok(self.words(&["SET", "LOGGED"])
-            || self.words(&["SET", "UNLOGGED"])
-            || self.words(&["SET", "WITHOUT", "OIDS"])
+        Ok(self.words(&["SET", "WITHOUT", "OIDS"])
             || self.words(&["SET", "WITHOUT", "CLUSTER"])
             || self.tablespace(&["SET", "TABLESPACE"])?
             || self.access_method(&["SET", "ACCESS", "METHOD"])?
@@ -154,6 +187,6 @@ impl Reader<'_> {
             }
             self.parser.prev_token();
         }
-        self.parameter_action(COLUMN_PARAMETERS)
+        Ok(false)
     }
 }

@@ -1,7 +1,7 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
 use super::statistics::RelationSize;
-use super::{Definition, Sources, collations, partitions, system_table, types};
+use super::{Definition, Sources, collations, partitions, system_table, text_array, types};
 use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, View, oids, system_schema};
 use crate::parse::ddl::{Generated, RelationKind};
 use crate::parse::privileges::ObjectKind;
@@ -24,6 +24,7 @@ struct Relation<'a> {
     size: RelationSize,
     table: Option<&'a Table>,
     acl: Option<&'a crate::catalog::Acl>,
+    is_unlogged: bool,
 }
 
 pub(super) fn has_indexes(table: &Table) -> bool {
@@ -36,6 +37,14 @@ fn has_triggers(table: &Table) -> bool {
 }
 
 impl Relation<'_> {
+    fn persistence(&self) -> &'static str {
+        match self.is_unlogged {
+            _ if self.schema == crate::catalog::temporary::SCHEMA_ID => "t",
+            true => "u",
+            false => "p",
+        }
+    }
+
     fn view(&self) -> Option<&View> {
         self.table?.view.as_deref()
     }
@@ -69,6 +78,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         size: RelationSize::UNKNOWN,
         table: None,
         acl: None,
+        is_unlogged: false,
     };
     let mut found = Vec::new();
     for table in sources.tables() {
@@ -80,12 +90,14 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         };
         found.push(Relation {
             table: Some(table),
+            is_unlogged: table.is_unlogged,
             size: if table.has_storage() { RelationSize::of(sources, table, None) } else { RelationSize::UNKNOWN },
             acl: Some(&table.acl),
             ..stored(&table.schema, table.id, &table.name, kind, table.layout.len(), storage)
         });
         found.extend(table.visible_indexes().map(|index| Relation {
             size: RelationSize::of(sources, table, Some(&index)),
+            is_unlogged: table.is_unlogged,
             acl: Some(&table.acl),
             ..stored(
                 &table.schema,
@@ -99,6 +111,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
     }
     found.extend(sources.sequences().map(|sequence| Relation {
         acl: Some(&sequence.acl),
+        is_unlogged: sequence.is_unlogged,
         ..stored(&sequence.schema, sequence.id, &sequence.name, "S", SEQUENCE_COLUMNS.len(), sequence.id)
     }));
     found.extend(composite_types(sources).map(|shape| Relation {
@@ -115,6 +128,7 @@ fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
         size: RelationSize::UNKNOWN,
         table: None,
         acl: None,
+        is_unlogged: false,
     }));
     found
 }
@@ -140,7 +154,7 @@ system_table! {
         "reltoastrelid" "oid" = Value::Oid(0);
         "relhasindex" "bool" = relation.table.is_some_and(has_indexes);
         "relisshared" "bool" = false;
-        "relpersistence" "char" = if relation.schema == crate::catalog::temporary::SCHEMA_ID { "t" } else { "p" };
+        "relpersistence" "char" = relation.persistence();
         "relkind" "char" = relation.kind;
         "relnatts" "int2" = number(relation.columns);
         "relchecks" "int2" = number(relation.table.map_or(0, |table| table.checks.len()));
@@ -250,7 +264,7 @@ system_table! {
         "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
             sources.acl_items(Some(&table.acl), Err(attribute.number - 1))
         });
-        "attoptions" "text[]" = Value::Null;
+        "attoptions" "text[]" = attribute.column.filter(|column| !column.options.is_empty()).map(|column| text_array(column.options.clone()));
         "attfdwoptions" "text[]" = Value::Null;
         "attmissingval" "text" = attribute.column.and_then(|column| column.missing.as_deref());
     }

@@ -1,6 +1,7 @@
 //! CREATE TABLE, ALTER TABLE and TRUNCATE: in which order their parts are done.
 
 mod like;
+mod storage_options;
 
 use super::Editor;
 use super::views::admit_operation;
@@ -35,6 +36,7 @@ impl Editor<'_> {
         (self.created, self.alone) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
+        table.is_unlogged = create.is_unlogged && self.has_descriptors();
         match create.on_commit {
             Some(_) if !table.is_temporary() => {
                 let message = "ON COMMIT can only be used on temporary tables";
@@ -107,7 +109,7 @@ impl Editor<'_> {
 
     /// A foreign key needs a parent whose rows are visible to the same sessions, and last as long, as the child's.
     fn check_lifetimes(&self, child: &Table, parent: &Table) -> Result<(), Error> {
-        if child.is_temporary() != parent.is_temporary() {
+        if child.is_temporary() != parent.is_temporary() || (parent.is_unlogged && !child.is_unlogged) {
             let kind = if child.is_temporary() { "temporary" } else { "permanent" };
             let message = format!("constraints on {kind} tables may reference only {kind} tables");
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
@@ -286,6 +288,8 @@ impl Editor<'_> {
                     self.set_row_security(id, |it| &mut it.forces_row_security, *value)?
                 }
                 AlterOperation::SetViewOptions(options) => self.set_view_options(id, options)?,
+                AlterOperation::SetUnlogged(value) => self.set_unlogged(id, *value)?,
+                AlterOperation::SetColumnOptions(name, options) => self.set_column_options(id, name, options)?,
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
                 AlterOperation::Ignored { column: None } | AlterOperation::Partition(_) => {}
             }

@@ -155,6 +155,8 @@ pub(super) struct Table {
     pub row_security: bool,
     #[prost(bool, tag = "18")]
     pub forces_row_security: bool,
+    #[prost(bool, tag = "25")]
+    pub is_unlogged: bool,
     #[prost(message, repeated, tag = "19")]
     pub uses: Vec<EdgeMessage>,
     #[prost(uint32, repeated, tag = "20")]
@@ -176,6 +178,8 @@ pub(super) struct Column {
     pub domain: Option<u32>,
     #[prost(string, optional, tag = "16")]
     pub collation: Option<String>,
+    #[prost(string, repeated, tag = "17")]
+    pub options: Vec<String>,
     #[prost(bool, tag = "3")]
     pub not_null: bool,
     #[prost(string, optional, tag = "4")]
@@ -344,4 +348,6 @@ pub(super) struct Sequence {
     pub first: i64,
     #[prost(bool, tag = "14")]
     pub first_is_taken: bool,
+    #[prost(bool, tag = "15")]
+    pub is_unlogged: bool,
 }

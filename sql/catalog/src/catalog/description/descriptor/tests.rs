@@ -149,7 +149,7 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
         }
         .into(),
     );
-    (table.row_security, table.forces_row_security) = rng.random();
+    (table.row_security, table.forces_row_security, table.is_unlogged) = rng.random();
     table.disabled_foreign_keys = vec![rng.random()];
     for part in [Part::Query, Part::Trigger(rng.random()), Part::Policy(rng.random())] {
         table.set_uses(part, [Address { object: rng.random(), part: Part::Column(3) }]);
@@ -200,6 +200,7 @@ fn random_objects(rng: &mut StdRng) -> [Description; 4] {
         owner: rng.random_bool(0.5).then_some((1000, 3)),
         counter: rng.random(),
         first: rng.random(),
+        is_unlogged: rng.random(),
         acl: acl(rng),
         schema: schema.reference(),
         ..Sequence::new(rng.random(), text(rng), &SequenceOptions::default()).unwrap()
