@@ -6,6 +6,7 @@
 //! After an error the transaction has to be rolled back, at least to a savepoint.
 
 mod analyze;
+mod attributes;
 mod columns;
 mod comments;
 mod constraints;

@@ -83,6 +83,19 @@ pub fn text_in_new_version(value: &Value, old: &Type, new: &Type) -> Option<Stri
     Some(to_text(&read_item(new, &mut &stored[..]).ok()?, &FormatSettings::default()))
 }
 
+/// Whether two versions of a type differ at most in the names of types and in enum labels.
+fn has_same_attributes(a: &Type, b: &Type) -> bool {
+    match (a, b) {
+        (Type::Array(a), Type::Array(b)) => has_same_attributes(a, b),
+        (Type::User(left), Type::User(right)) => {
+            let (a, b) = (a.fields().unwrap_or_default(), b.fields().unwrap_or_default());
+            let is_same = |(a, b): (&Field, &Field)| a.name == b.name && has_same_attributes(&a.ty, &b.ty);
+            left.oid == right.oid && a.len() == b.len() && a.iter().zip(b).all(is_same)
+        }
+        _ => a == b,
+    }
+}
+
 impl Table {
     /// The composite type of its rows.
     pub fn row_type(&self) -> Type {
@@ -97,9 +110,11 @@ impl Table {
 
     /// Replaces its snapshots of user-defined types by the versions in `catalog`.
     pub fn refresh_types(&mut self, catalog: &Catalog) {
+        // ALTER ATTRIBUTE cannot see the temporary tables of other sessions, whose rows must stay readable.
+        let keeps_attributes = self.is_temporary() && catalog.type_definition(self.id).is_none();
         for column in &mut self.columns {
             let ty = catalog.current_type(&column.ty);
-            if ty == column.ty {
+            if ty == column.ty || (keeps_attributes && !has_same_attributes(&ty, &column.ty)) {
                 continue;
             }
             let missing = column.missing.as_ref().map(|text| decode_text(text, &column.ty, &FormatSettings::default()));
@@ -317,6 +332,20 @@ impl Catalog {
             },
             _ => ty.clone(),
         }
+    }
+
+    /// Checks that two types are not versions of one composite type with different attributes.
+    ///
+    /// # Errors
+    /// 55000, when a temporary table has kept the attributes from before another session's ALTER TYPE.
+    pub fn require_same_attributes(&self, from: &Type, to: &Type) -> Result<(), Error> {
+        let Type::User(user) = to.element().unwrap_or(to) else { return Ok(()) };
+        if !from.same_base(to) || self.type_definition(user.oid).is_none() || has_same_attributes(from, to) {
+            return Ok(());
+        }
+        let message = format!("the attributes of type \"{}\" have changed", user.name);
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Drop the temporary tables that use the type, and create them again."))
     }
 
     /// A domain, and then the domains that it is based on.

@@ -20,7 +20,9 @@ pub use routine::{
 pub use schema::SchemaElement;
 use serde::{Deserialize, Serialize};
 pub use trigger::{CreateTrigger, TriggerAction, TriggerEvent, TriggerSelection, TriggerState, TriggerTime};
-pub use types::{DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
+pub use types::{
+    AttributeChange, DOMAIN_VALUE, DomainChange, LabelChange, NewType, TypeAction, TypeName, TypeStatement,
+};
 pub use view::{CheckOption, CreateView, ViewOption};
 
 use super::TableName;

@@ -385,6 +385,7 @@ impl<'a> Binder<'a> {
     /// As [`Binder::coerce`], without checking the domains of a record's fields.
     fn convert(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
         let Typed { expr, mut ty, at, .. } = typed;
+        self.catalog.require_same_attributes(&ty, target)?;
         self.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
         if matches!(ty, Type::Unknown) {
             match expr {

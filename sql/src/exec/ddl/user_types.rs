@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Editor;
+use super::attributes::{check_size, size};
 use crate::catalog::{
     Catalog, CatalogType, Description, Labels, Object, SchemaName, Table, TypeDefinition, TypeKind, temporary,
 };
@@ -17,17 +18,6 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 use crate::plan::collation::recorded_collation;
 use crate::types::Type;
-
-/// The deepest nesting of composite types.
-const MAX_DEPTH: usize = 16;
-/// The most attributes of a composite type, counting those of nested ones. Every use of the type stores a copy.
-const MAX_ATTRIBUTES: usize = 10_000;
-
-/// The depth of a type and the number of its attributes, with those of nested types.
-fn extent(ty: &Type) -> (usize, usize) {
-    let fields = ty.element().unwrap_or(ty).fields().unwrap_or_default().iter().map(|field| extent(&field.ty));
-    fields.fold((0, 0), |(depth, count), field| (depth.max(field.0 + 1), count + field.1 + 1))
-}
 
 /// The ids of the given objects, and of all that depend on them directly or through types.
 pub(super) fn with_dependents(catalog: &Catalog, ids: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
@@ -150,14 +140,7 @@ impl Editor<'_> {
 
     fn add_attributes(&self, shape: &mut Table, attributes: &[ColumnDefinition]) -> Result<(), Error> {
         attributes.iter().try_for_each(|attribute| self.append_column(shape, attribute))?;
-        let (depth, count) = extent(&shape.row_type());
-        if depth > MAX_DEPTH || count > MAX_ATTRIBUTES {
-            let message = format!(
-                "composite types can nest at most {MAX_DEPTH} deep, with at most {MAX_ATTRIBUTES} attributes in all"
-            );
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
-        }
-        Ok(())
+        check_size(size(&shape.row_type(), None))
     }
 
     async fn alter_type(&mut self, name: &TypeName, action: &TypeAction) -> Result<(), Error> {
@@ -198,6 +181,7 @@ impl Editor<'_> {
             }
             TypeAction::Labels(change) if self.change_labels(&old, change)? => self.renew_dependents(*id)?,
             TypeAction::Labels(_) => return Ok(()),
+            TypeAction::Attributes(changes) => return self.alter_attributes(&old, changes),
             TypeAction::Domain(change) => return self.alter_domain(*id, change).await,
         }
         self.follow_new_names(&before, [*id])

@@ -47,6 +47,16 @@ pub enum TypeAction {
     Owner(RoleName),
     Labels(LabelChange),
     Domain(DomainChange),
+    Attributes(Vec<AttributeChange>),
+}
+
+/// A change of a composite type's attributes.
+#[derive(Clone, Debug)]
+pub enum AttributeChange {
+    Add(ColumnDefinition),
+    Drop { name: String, if_exists: bool },
+    SetType(ColumnDefinition),
+    Rename { from: String, to: String },
 }
 
 /// A change of an enum's labels.
@@ -207,26 +217,53 @@ impl Reader<'_> {
             TypeAction::Owner(self.role_name()?)
         } else if is_domain {
             TypeAction::Domain(self.domain_change()?)
+        } else if self.words(&["RENAME", "ATTRIBUTE"]) {
+            let from = self.identifier()?;
+            self.expect_word("TO")?;
+            let to = self.identifier()?;
+            self.cascade();
+            TypeAction::Attributes(vec![AttributeChange::Rename { from, to }])
+        } else if let Some(change) = self.label_change()? {
+            TypeAction::Labels(change)
         } else {
-            TypeAction::Labels(self.label_change()?)
+            TypeAction::Attributes(self.list(Self::attribute_change)?)
         })
     }
 
-    fn label_change(&mut self) -> Result<LabelChange, Stop> {
+    fn attribute_change(&mut self) -> Result<AttributeChange, Stop> {
+        let change = if self.words(&["ADD", "ATTRIBUTE"]) {
+            let name = self.identifier()?;
+            AttributeChange::Add(self.plain_column(name, None)?)
+        } else if self.words(&["DROP", "ATTRIBUTE"]) {
+            AttributeChange::Drop { if_exists: self.words(&["IF", "EXISTS"]), name: self.identifier()? }
+        } else if self.words(&["ALTER", "ATTRIBUTE"]) {
+            let name = self.identifier()?;
+            self.words(&["SET", "DATA"]);
+            self.expect_word("TYPE")?;
+            AttributeChange::SetType(self.plain_column(name, None)?)
+        } else {
+            return self.unexpected();
+        };
+        if !matches!(change, AttributeChange::Drop { .. }) {
+            self.default_collation()?;
+        }
+        // CASCADE extends the change to typed tables, which do not exist.
+        self.cascade();
+        Ok(change)
+    }
+
+    fn label_change(&mut self) -> Result<Option<LabelChange>, Stop> {
         if self.words(&["ADD", "VALUE"]) {
             let (if_not_exists, label) = (self.words(&["IF", "NOT", "EXISTS"]), self.label()?);
             let is_before = self.word("BEFORE");
             let neighbor = (is_before || self.word("AFTER")).then(|| self.label()).transpose()?;
-            Ok(LabelChange::Add { label, if_not_exists, neighbor, is_before })
+            Ok(Some(LabelChange::Add { label, if_not_exists, neighbor, is_before }))
         } else if self.words(&["RENAME", "VALUE"]) {
             let from = self.label()?;
             self.expect_word("TO")?;
-            Ok(LabelChange::Rename { from, to: self.label()? })
-        } else if ["ADD", "DROP", "ALTER", "RENAME"].iter().any(|verb| self.words(&[verb, "ATTRIBUTE"])) {
-            let hint = "Create a new type, and convert the columns with ALTER COLUMN TYPE ... USING.";
-            Err(Error::unsupported("changing the attributes of a composite type", hint).into())
+            Ok(Some(LabelChange::Rename { from, to: self.label()? }))
         } else {
-            self.unexpected()
+            Ok(None)
         }
     }
 
