@@ -114,7 +114,7 @@ fn reference_pages() -> Vec<String> {
 
 async fn drop_all_tables(session: &mut Session) {
     for row in session.rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").await.unwrap() {
-        session.batch(&format!("DROP TABLE {} CASCADE", row[0].as_deref().unwrap())).await.unwrap();
+        session.batch(&format!("DROP TABLE IF EXISTS {} CASCADE", row[0].as_deref().unwrap())).await.unwrap();
     }
 }
 

@@ -33,18 +33,18 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
     };
     session.batch(&format!("{TABLES}; {ROWS}")).await.unwrap();
     let (before, epoch) = (contents().await, session.number("CALL epoch_create()").await.unwrap());
-    for (format, option) in [("csv", ""), ("csv", "-spreadsheet"), ("parquet", "")] {
-        let directory = folder.join(format!("{format}{option}")).display().to_string();
+    for (format, option) in [("csv", ""), ("csv", " -spreadsheet"), ("parquet", "")] {
+        let directory = folder.join(format!("{format}{}", option.trim())).display().to_string();
         session.batch(&format!("DROP TABLE child, \"z/../parent\", every; {TABLES}")).await.unwrap();
-        let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch} {option}");
+        let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch}{option}");
         assert!(grid.admin().must(&export).await.contains("3000"));
         refused(&grid, &export, "already exists").await;
         assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 3);
         let file = std::fs::metadata(format!("{directory}/every.{format}")).unwrap();
         assert_eq!(std::os::unix::fs::MetadataExt::mode(&file) & 0o777, 0o600);
-        grid.admin().must(&format!("dbImport demo -from {directory} {option}")).await;
+        grid.admin().must(&format!("dbImport demo -from {directory}{option}")).await;
         assert_eq!(contents().await, before, "{format}");
-        refused(&grid, &format!("dbImport demo -from {directory} {option}"), "23505").await;
+        refused(&grid, &format!("dbImport demo -from {directory}{option}"), "23505").await;
         assert_eq!(contents().await, before, "{format}");
         assert_eq!(session.number(r#"INSERT INTO "z/../parent" DEFAULT VALUES RETURNING id"#).await.unwrap(), 3001);
     }

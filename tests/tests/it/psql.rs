@@ -39,13 +39,13 @@ const ALIKE: &[&str] = &[
     r"\df",
     r"\dT",
     r"\du",
+    r"\dn",
 ];
 
-/// Those about what each server has of its own, with what has to be in the answer: other databases, extensions, and the owners of schemas are not
-/// there to be listed, and the ports differ.
+/// Commands whose answers differ, each with a part that ours must contain. The servers have other databases, extensions
+/// and ports.
 const OWN: &[(&str, &str)] = &[
     (r"\l", "\ndemo|quorate|UTF8|"),
-    (r"\dn", "\npublic|quorate\n"),
     (r"\dx", "(0 rows)"),
     (r"\conninfo", "You are connected to database \"demo\" as user \"quorate\""),
 ];
