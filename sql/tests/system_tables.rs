@@ -86,6 +86,8 @@ fn session() -> Session {
         "create policy positive on other.tables using (a > 0)",
         "comment on view my_view is 'i'; comment on function my_function is 'j'",
         "comment on trigger keep on other.tables is 'k'; comment on policy positive on other.tables is 'l'",
+        "create table parted (a int primary key) partition by list (a)",
+        "create table other.part partition of parted for values in (1)",
         "insert into parent values (1, 'a'); insert into my_table (parent) values (1)",
         "analyze",
     ] {

@@ -427,6 +427,7 @@ mod tests {
             "explain (format text, verbose 'on', costs 'off', timing 0, summary) select 1",
             "explain (analyze 'false', verbose true, buffers off, settings 1) select 1",
             "copy t from stdin with (format 'csv', header 'true', delimiter ';', null '', encoding 'utf8')",
+            "copy t from stdin with (format 'binary')",
             "copy t to stdout csv delimiter as ';' quote '\"' null $$x$$",
             "create table t (a text default 'x') with (fillfactor = '70', autovacuum_enabled = 'off')",
             "select extract('year' from now()), trim(both 'x' from 'xax'), 'a' like 'b' escape 'c'",
@@ -436,7 +437,6 @@ mod tests {
         for (text, refused) in [
             ("explain (format 'yaml') select 1", "EXPLAIN (FORMAT YAML)"),
             ("explain (format xml) select 1", "EXPLAIN (FORMAT XML)"),
-            ("copy t from stdin with (format 'binary')", "COPY in binary format"),
             ("copy t from 'file'", "COPY from or to a server-side file"),
             ("create database d encoding 'LATIN1' lc_collate = 'C'", "encoding LATIN1"),
             ("comment on rule r on t is 'x'", "COMMENT"),

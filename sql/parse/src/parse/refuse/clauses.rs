@@ -92,7 +92,6 @@ pub(in crate::parse) fn name_feature(error: Error, tokens: &[TokenWithSpan], pos
 fn object_statement(tokens: &[TokenWithSpan]) -> Option<Error> {
     let (first, rest) = tokens.split_first()?;
     let verb = ["CREATE", "ALTER", "DROP"].into_iter().find(|verb| is_word(first, verb))?;
-    let rest = &rest[match_pattern("OR REPLACE", rest).unwrap_or(0)..];
     let kind = OBJECT_KINDS.iter().find(|kind| match_pattern(kind, rest).is_some())?;
     Some(Error::unsupported(format_args!("{verb} {kind}"), NO_HINT))
 }
@@ -173,7 +172,7 @@ mod tests {
         for (text, name) in [
             ("alter publication p add table t", "ALTER PUBLICATION"),
             ("drop operator class c using btree", "DROP OPERATOR CLASS"),
-            ("create or replace transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
+            ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),
             ("update t set a = 1 where current of c returning a", "WHERE CURRENT OF"),
             ("explain delete from t where current of c", "WHERE CURRENT OF"),
