@@ -178,7 +178,7 @@ mod tests {
             ("explain delete from t where current of c", "WHERE CURRENT OF"),
             ("select * from rows from (f(), g())", "ROWS FROM"),
             ("select 1 where a between symmetric 2 and 1", "BETWEEN SYMMETRIC"),
-            ("create temp table s.t of pair", "CREATE TABLE … OF type"),
+            ("create table s.t of pair", "CREATE TABLE … OF type"),
             ("alter index s.i alter column 1 set statistics 10", "ALTER INDEX … ALTER COLUMN"),
             ("grant select on large object 7 to public", "a privilege on a large object"),
             ("select xmlelement(name item, 1)", "XMLELEMENT"),
