@@ -167,6 +167,9 @@ pub struct Table {
     /// Declared UNLOGGED. Only the catalogs show it: storage is the same.
     #[serde(skip)]
     pub is_unlogged: bool,
+    /// Storage parameters as `name=value`. Only the catalogs show them.
+    #[serde(skip)]
+    pub options: Vec<String>,
     /// The foreign keys that changes of this table neither check nor act on, after DISABLE TRIGGER ALL.
     #[serde(skip)]
     pub disabled_foreign_keys: Vec<u32>,

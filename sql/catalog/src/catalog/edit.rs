@@ -37,6 +37,7 @@ impl Table {
             row_security: false,
             forces_row_security: false,
             is_unlogged: false,
+            options: Vec::new(),
             disabled_foreign_keys: Vec::new(),
             uses: Vec::new(),
             partitioning: None,

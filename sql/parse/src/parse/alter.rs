@@ -134,6 +134,8 @@ impl Reader<'_> {
             operation
         } else if let Some(is_unlogged) = self.logging_action() {
             AlterOperation::SetUnlogged(is_unlogged)
+        } else if let Some(options) = self.parameter_action()? {
+            AlterOperation::SetOptions(options)
         } else if self.storage_action()? {
             AlterOperation::Ignored { column: None }
         } else {

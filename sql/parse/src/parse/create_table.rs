@@ -56,6 +56,7 @@ impl CreateTable {
             likes,
             on_commit: None,
             is_unlogged: false,
+            options: Vec::new(),
             query: None,
         }
     }
@@ -213,7 +214,7 @@ impl Reader<'_> {
         create.partition_by = self.partition_by()?;
         self.access_method(&["USING"])?;
         if !self.words(&["WITHOUT", "OIDS"]) {
-            self.storage_parameters()?;
+            create.options = self.table_parameters()?;
         }
         if self.words(&["ON", "COMMIT"]) {
             create.on_commit = Some(if self.words(&["PRESERVE", "ROWS"]) {

@@ -191,6 +191,8 @@ pub struct CreateTable {
     pub likes: Vec<Like>,
     pub on_commit: Option<OnCommit>,
     pub is_unlogged: bool,
+    /// The storage parameters.
+    pub options: Vec<(String, Option<String>)>,
     /// For CREATE TABLE AS and SELECT INTO, which define no columns of their own.
     pub query: Option<TableQuery>,
 }
@@ -404,6 +406,8 @@ pub enum AlterOperation {
     Partition(PartitionAction),
     /// SET UNLOGGED or SET LOGGED.
     SetUnlogged(bool),
+    /// `SET (…)` of storage parameters, or `RESET (…)` for the ones without a value.
+    SetOptions(Vec<(String, Option<String>)>),
     /// `ALTER COLUMN … SET (…)`, or `RESET (…)` for the options without a value.
     SetColumnOptions(String, Vec<(String, Option<String>)>),
     /// A storage option, which has no effect. The column that it names must exist.

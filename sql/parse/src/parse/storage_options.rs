@@ -1,4 +1,4 @@
-//! PostgreSQL's options for physical storage. They are checked and then discarded, because none has an effect here.
+//! PostgreSQL's options for physical storage. None has an effect here, and only some are recorded for dumps.
 
 use sqlparser::tokenizer::Token;
 
@@ -40,34 +40,46 @@ const RELATION_PARAMETERS: &[&str] = &[
 ];
 const COLUMN_PARAMETERS: &[&str] = &["n_distinct", "n_distinct_inherited"];
 
-type ColumnOptions = Vec<(String, Option<String>)>;
+/// Names with their new values; `None` resets one.
+type OptionChanges = Vec<(String, Option<String>)>;
 
 fn invalid(message: String) -> Stop {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into()
 }
 
 impl Reader<'_> {
-    /// `[WITH (name [= value], …)]`
+    /// `[WITH (name [= value], …)]`, discarded.
     pub(super) fn storage_parameters(&mut self) -> Result<(), Stop> {
-        if self.word("WITH") { self.parameters(RELATION_PARAMETERS) } else { Ok(()) }
+        self.table_parameters().map(drop)
     }
 
-    fn parameters(&mut self, known: &[&str]) -> Result<(), Stop> {
+    /// `[WITH (name [= value], …)]`
+    pub(super) fn table_parameters(&mut self) -> Result<OptionChanges, Stop> {
+        if self.word("WITH") { self.parameters(false) } else { Ok(Vec::new()) }
+    }
+
+    /// The list of WITH, SET or RESET, without `oids` and the parameters of the TOAST table.
+    fn parameters(&mut self, is_reset: bool) -> Result<OptionChanges, Stop> {
         let parameter = |reader: &mut Self| {
+            let is_toast = reader.sees("toast");
             let name = reader.parameter_name()?;
-            if !known.contains(&name.as_str()) {
+            if is_reset {
+                return Ok((!is_toast).then_some((name, None)));
+            }
+            if !RELATION_PARAMETERS.contains(&name.as_str()) {
                 return Err(invalid(format!("unrecognized parameter \"{name}\"")));
             }
             let has_value = reader.parser.consume_token(&Token::Eq);
-            if name == "oids" && (!has_value || reader.boolean()?) {
-                return Err(Error::unsupported("WITH OIDS", "Use an identity column.").into());
+            if name == "oids" {
+                return match !has_value || reader.boolean()? {
+                    true => Err(Error::unsupported("WITH OIDS", "Use an identity column.").into()),
+                    false => Ok(None),
+                };
             }
-            if has_value && name != "oids" {
-                reader.setting_value()?;
-            }
-            Ok(())
+            let value = if has_value { reader.setting_value()? } else { "true".to_owned() };
+            Ok((!is_toast).then_some((name, Some(value))))
         };
-        self.in_parentheses(|reader| reader.list(parameter)).map(drop)
+        Ok(self.in_parentheses(|reader| reader.list(parameter))?.into_iter().flatten().collect())
     }
 
     /// `[toast.]name`
@@ -77,16 +89,12 @@ impl Reader<'_> {
     }
 
     /// `SET (…)` or `RESET (…)`, if it comes next.
-    fn parameter_action(&mut self, known: &[&str]) -> Result<bool, Stop> {
+    pub(super) fn parameter_action(&mut self) -> Result<Option<OptionChanges>, Stop> {
         if self.parser.peek_nth_token_ref(1).token != Token::LParen {
-            Ok(false)
-        } else if self.word("SET") {
-            self.parameters(known).map(|()| true)
-        } else if self.word("RESET") {
-            self.in_parentheses(|reader| reader.list(Self::parameter_name)).map(|_| true)
-        } else {
-            Ok(false)
+            return Ok(None);
         }
+        let is_reset = self.word("RESET");
+        (is_reset || self.word("SET")).then(|| self.parameters(is_reset)).transpose()
     }
 
     /// The name after `words`, if those come next. 42704 unless it is the `only` object of its kind.
@@ -137,7 +145,7 @@ impl Reader<'_> {
     }
 
     /// `SET (…)` or `RESET (…)` of a column, if it comes next. RESET gives no values.
-    pub(super) fn column_parameters(&mut self) -> Result<Option<ColumnOptions>, Stop> {
+    pub(super) fn column_parameters(&mut self) -> Result<Option<OptionChanges>, Stop> {
         if self.parser.peek_nth_token_ref(1).token != Token::LParen {
             return Ok(None);
         }
@@ -170,7 +178,7 @@ impl Reader<'_> {
             || self.words(&["SET", "WITHOUT", "CLUSTER"])
             || self.tablespace(&["SET", "TABLESPACE"])?
             || self.access_method(&["SET", "ACCESS", "METHOD"])?
-            || self.parameter_action(RELATION_PARAMETERS)?)
+            || self.parameter_action()?.is_some())
     }
 
     /// An action of ALTER COLUMN on storage or statistics, if one comes next.

@@ -176,7 +176,7 @@ system_table! {
         };
         "reloptions" "text[]" = super::text_array(match sources.catalog.index(relation.oid) {
             Some((_, index)) => index.method.options.iter().map(|(name, value)| format!("{name}={value}")).collect(),
-            None => relation.view().map(View::options).unwrap_or_default(),
+            None => relation.view().map(View::options).or_else(|| Some(relation.table?.options.clone())).unwrap_or_default(),
         });
         "relpartbound" "text" =
             relation.table.and_then(|table| sources.catalog.partition_bound_text(table, sources.context.format()));

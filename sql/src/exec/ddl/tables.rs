@@ -37,6 +37,9 @@ impl Editor<'_> {
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
         table.is_unlogged = create.is_unlogged && self.has_descriptors();
+        if self.has_descriptors() && create.partition_by.is_none() {
+            storage_options::change_options(&mut table.options, &create.options);
+        }
         match create.on_commit {
             Some(_) if !table.is_temporary() => {
                 let message = "ON COMMIT can only be used on temporary tables";
@@ -192,7 +195,11 @@ impl Editor<'_> {
             _ => (false, operations),
         };
         // Indexes and sequences take storage options too.
-        if operations.iter().all(|operation| matches!(operation, AlterOperation::Ignored { column: None })) {
+        let is_ignored = |operation: &AlterOperation| match operation {
+            AlterOperation::SetOptions(_) => self.find_table_or_view(name).is_err(),
+            other => matches!(other, AlterOperation::Ignored { column: None }),
+        };
+        if operations.iter().all(is_ignored) {
             return Ok(());
         }
         let id = self.find_table_or_view(name)?;
@@ -288,6 +295,7 @@ impl Editor<'_> {
                     self.set_row_security(id, |it| &mut it.forces_row_security, *value)?
                 }
                 AlterOperation::SetViewOptions(options) => self.set_view_options(id, options)?,
+                AlterOperation::SetOptions(options) => self.set_options(id, options)?,
                 AlterOperation::SetUnlogged(value) => self.set_unlogged(id, *value)?,
                 AlterOperation::SetColumnOptions(name, options) => self.set_column_options(id, name, options)?,
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),

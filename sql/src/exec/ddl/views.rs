@@ -86,7 +86,9 @@ pub(super) fn admit_operation(table: &Table, operation: &AlterOperation) -> Resu
         AlterOperation::SetViewOptions(_) => kind == RelationKind::View,
         AlterOperation::AlterColumn(_, ColumnChange::Rename(_)) => true,
         AlterOperation::AlterColumn(_, ColumnChange::Default(_)) => kind != RelationKind::MaterializedView,
-        AlterOperation::Ignored { .. } | AlterOperation::SetColumnOptions(..) => kind != RelationKind::View,
+        AlterOperation::Ignored { .. } | AlterOperation::SetOptions(_) | AlterOperation::SetColumnOptions(..) => {
+            kind != RelationKind::View
+        }
         _ => kind == RelationKind::Table,
     };
     if is_allowed {

@@ -43,12 +43,22 @@ impl Editor<'_> {
         if !self.has_descriptors() {
             return Ok(());
         }
-        self.edit(id, |table| {
-            let options = &mut table.columns[position].options;
-            for (name, value) in changes {
-                options.retain(|option| option.split('=').next() != Some(name.as_str()));
-                options.extend(value.iter().map(|value| format!("{name}={value}")));
-            }
-        })
+        self.edit(id, |table| change_options(&mut table.columns[position].options, changes))
+    }
+
+    /// Sets and resets storage parameters. A partitioned table has none, because PostgreSQL would refuse its dump.
+    pub(super) fn set_options(&mut self, id: u32, changes: &[(String, Option<String>)]) -> Result<(), Error> {
+        if !self.has_descriptors() || self.table(id).is_partitioned() {
+            return Ok(());
+        }
+        self.edit(id, |table| change_options(&mut table.options, changes))
+    }
+}
+
+/// Applies changes to a list of `name=value`. A change without a value removes its option.
+pub(super) fn change_options(options: &mut Vec<String>, changes: &[(String, Option<String>)]) {
+    for (name, value) in changes {
+        options.retain(|option| option.split('=').next() != Some(name.as_str()));
+        options.extend(value.iter().map(|value| format!("{name}={value}")));
     }
 }

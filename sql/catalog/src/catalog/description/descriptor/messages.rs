@@ -157,6 +157,8 @@ pub(super) struct Table {
     pub forces_row_security: bool,
     #[prost(bool, tag = "25")]
     pub is_unlogged: bool,
+    #[prost(string, repeated, tag = "26")]
+    pub options: Vec<String>,
     #[prost(message, repeated, tag = "19")]
     pub uses: Vec<EdgeMessage>,
     #[prost(uint32, repeated, tag = "20")]

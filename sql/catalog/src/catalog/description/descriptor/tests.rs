@@ -150,6 +150,7 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
         .into(),
     );
     (table.row_security, table.forces_row_security, table.is_unlogged) = rng.random();
+    table.options.extend(table.is_unlogged.then(|| "fillfactor=70".to_owned()));
     table.disabled_foreign_keys = vec![rng.random()];
     for part in [Part::Query, Part::Trigger(rng.random()), Part::Policy(rng.random())] {
         table.set_uses(part, [Address { object: rng.random(), part: Part::Column(3) }]);
