@@ -1,9 +1,11 @@
 //! Whole grids in one thread, from one seed: the real stores, leaders and coordinators over simulated logs, network and
 //! clocks. Tests only.
 //!
-//! `QUORATE_SEED` runs one seed and prints its history, `QUORATE_SCRIPT` one script; `QUORATE_RUNS` sets how many seeds run,
-//! `QUORATE_FIRST` the first of them. `UPDATE_GOLDENFILES=1` writes what scripts print. Reading order: `history` (the oracles),
-//! `log` and `network` (the fakes), `world`, `workload`, `batches`, `levels`, `epochs` and `power_cuts`, `canaries` (each rule left out is noticed), `script` (directed schedules), `moves` (sets come and go), `round_trips` (the cost of statements).
+//! `QUORATE_SEED` runs one seed and prints its history, `QUORATE_SCRIPT` one script; `QUORATE_RUNS` sets how many seeds
+//! run, `QUORATE_FIRST` the first of them. `UPDATE_GOLDENFILES=1` writes what scripts print. Reading order: `history`
+//! (the oracles), `log` and `network` (the fakes), `world`, `workload`, `batches`, `levels`, `epochs` and `power_cuts`,
+//! `canaries` (each rule left out is noticed), `script` (directed schedules), `moves` (sets come and go), `round_trips`
+//! (the cost of statements).
 
 mod batches;
 mod canaries;

@@ -107,8 +107,8 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that stored
-    /// text does not depend on the search path. `read` is the value of the literal.
+    /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that
+    /// stored text does not depend on the search path. `read` is the value of the literal.
     pub(super) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
         self.readings.as_ref()?;
         if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {

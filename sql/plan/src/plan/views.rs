@@ -52,7 +52,8 @@ pub(super) struct ViewState {
     pub(super) checks_read_target: bool,
     /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
     pub(super) open: Vec<u32>,
-    /// The tables whose primary keys have allowed a column outside GROUP BY, in text that is bound in order to store it.
+    /// The tables whose primary keys have allowed a column outside GROUP BY, in text that is bound in order to store
+    /// it.
     pub(super) grouped_by_key: Vec<u32>,
     expansions: usize,
 }

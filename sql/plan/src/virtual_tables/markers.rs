@@ -79,8 +79,8 @@ fn columns(table: &Table, mut list: &str) -> Option<Vec<usize>> {
     Some(found).filter(|found| !found.is_empty())
 }
 
-/// Whether a comment ends with a hash marker, followed by any number of DEFAULT markers. Its last marker is applied when
-/// the table gets its primary key.
+/// Whether a comment ends with a hash marker, followed by any number of DEFAULT markers. Its last marker is applied
+/// when the table gets its primary key.
 pub fn awaits_key(table: &Table, mut comment: &str) -> bool {
     loop {
         match split_marker(table, comment) {

@@ -43,7 +43,7 @@ pub(super) enum Candidates {
 
 /// The entries that a cursor has not read yet.
 enum Unread {
-    /// Those of one term, by the start of their keys. They are in row key order, so the cursor can skip ahead.
+    /// The key prefix of one term's entries. They are in row key order, so the cursor can skip ahead.
     Term(Bytes),
     /// Ranges whose rows are usable only when all have been read and sorted, and the rows so far.
     Ranges(Vec<Range<Bytes>>, Vec<Bytes>),

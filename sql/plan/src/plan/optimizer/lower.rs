@@ -98,7 +98,7 @@ impl Optimizer<'_, '_> {
             Source::Table(access) => {
                 let (wanted, mut access) = (access.columns.len(), (**access).clone());
                 let policies = access.take_policies();
-                // Those of a partitioned table describe its own, empty storage.
+                // A partitioned table's statistics describe its own, empty storage.
                 let statistics = self.binder.statistics(&access.table).filter(|_| !access.table.is_partitioned());
                 let mut columns = Vec::with_capacity(access.columns.len());
                 for position in &access.columns {
