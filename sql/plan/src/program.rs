@@ -7,12 +7,17 @@
 //!
 //! A row that fails a program fails the scan, with the error that the gateway would have reported.
 
+mod columns;
+mod grouping;
+mod kernel;
+mod key_filter;
 mod run;
 mod wire;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use key_filter::KeyFilter;
 pub use run::{Runner, Stopped, over};
 pub use wire::{decode_error, encode_error};
 

@@ -1,9 +1,11 @@
 //! Running a program over the rows of a page.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
 
+use super::columns::{Columns, CurrentRow, Decoded};
+use super::grouping::Groups;
+use super::kernel::{Compiler, Miss, Predicate};
+use super::key_filter::ColumnFilter;
 use super::wire::{Raw, put, take};
 use super::{Output, Wire};
 use crate::context::EvalContext;
@@ -11,9 +13,8 @@ use crate::corrections::Semantics;
 use crate::databases::Ctype;
 use crate::error::Error;
 use crate::format::FormatSettings;
-use crate::functions::Accumulator;
+use crate::plan::access::conjuncts;
 use crate::plan::expression::{Expr, Scope};
-use crate::plan::level::AggregateCall;
 use crate::row::RowCodec;
 use crate::value::{Row, Value};
 
@@ -21,16 +22,11 @@ use crate::value::{Row, Value};
 const OUTPUT_BYTES: usize = 1 << 20;
 /// Ends a page once so many rows have come out, for they are larger once decoded.
 const OUTPUT_ROWS: u64 = 8192;
-/// Ends a page once it has so many groups, for they are in memory until it ends.
-const GROUPS_MAX: usize = 4096;
 
 /// A program at work on one page.
 pub struct Runner {
     codec: RowCodec,
-    /// Decoded for every row, and for those that pass: places in the row that expressions see, and ordinals.
-    first: Vec<(usize, usize)>,
-    then: Vec<(usize, usize)>,
-    filter: Option<Expr>,
+    filter: Filter,
     limit: u64,
     work: Work,
     /// The row at hand.
@@ -43,23 +39,46 @@ pub struct Runner {
     passed: u64,
 }
 
+struct Filter {
+    join_keys: Vec<ColumnFilter>,
+    /// A row is not tested further once one of them is not true, which row-level security relies on.
+    conditions: Vec<Condition>,
+}
+
+struct Condition {
+    expr: Expr,
+    kernel: Option<Predicate>,
+    /// Decoded before `expr` is evaluated.
+    columns: Columns,
+}
+
 enum Work {
-    Rows { places: Vec<usize>, keyed: bool, out: Vec<u8>, scratch: Vec<u8> },
+    Rows { places: Vec<usize>, columns: Columns, keyed: bool, out: Vec<u8>, scratch: Vec<u8> },
     Groups(Box<Groups>),
 }
 
-struct Groups {
-    keys: Vec<Expr>,
-    calls: Vec<AggregateCall>,
-    groups: Vec<(Row, States)>,
-    places: HashMap<Row, usize>,
-    /// About how many bytes the groups hold.
-    held: usize,
-    /// A state could not take a row in: it may have taken a part of it.
-    failed: Option<Error>,
+impl Filter {
+    #[inline]
+    fn passes(&self, row: &mut CurrentRow<'_>) -> Result<bool, Error> {
+        if !self.join_keys.iter().all(|filter| filter.passes(&row.stored)) {
+            return Ok(false);
+        }
+        for Condition { expr, kernel, columns } in &self.conditions {
+            let holds = match kernel.as_ref().map_or(Err(Miss::General), |kernel| kernel.eval(&row.stored)) {
+                Ok(holds) => holds,
+                Err(Miss::Null) => false,
+                Err(Miss::General) => {
+                    row.decode(columns)?;
+                    expr.holds(&row.scope, row.values)?
+                }
+            };
+            if !holds {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
-
-type States = Vec<Box<dyn Accumulator>>;
 
 impl Runner {
     /// A program at the beginning of a page.
@@ -86,41 +105,27 @@ impl Runner {
         if ordinals.iter().any(|ordinal| *ordinal >= codec.len()) {
             return Err(Error::internal("a program names a column that its table does not have"));
         }
-        let mut early = vec![false; width];
-        let mut late = vec![false; width];
-        let filter = filter.map(|form| form.expr()).transpose()?;
-        note(filter.iter(), &mut early)?;
+        let compiler = Compiler { codec: &codec, ordinals: &ordinals };
+        let (mut decoded, mut conditions) = (Decoded::new(&compiler), Vec::new());
+        for expr in conjuncts(filter.map(|form| form.expr()).transpose()?) {
+            let kernel = compiler.predicate(&expr);
+            let columns = if kernel.is_some() { decoded.missing([&expr]) } else { decoded.add([&expr]) }?;
+            conditions.push(Condition { expr, kernel, columns });
+        }
         let work = match output {
             Output::Rows { places, keyed } => {
-                for place in &places {
-                    *late.get_mut(*place).ok_or_else(no_place)? = true;
-                }
-                Work::Rows { places, keyed, out: Vec::new(), scratch: Vec::new() }
+                let columns = decoded.add(&places.iter().copied().map(Expr::Column).collect::<Vec<_>>())?;
+                Work::Rows { places, columns, keyed, out: Vec::new(), scratch: Vec::new() }
             }
             Output::Groups { keys, calls } => {
-                let keys = keys.into_iter().map(|form| form.expr()).collect::<Result<Vec<_>, _>>()?;
-                let calls = calls.into_iter().map(|call| call.call()).collect::<Result<Vec<_>, _>>()?;
-                note(keys.iter(), &mut late)?;
-                for call in &calls {
-                    note(call.arguments.iter().chain(&call.filter), &mut late)?;
-                }
-                let mut groups =
-                    Groups { groups: Vec::new(), places: HashMap::new(), held: 0, failed: None, keys, calls };
-                if groups.keys.is_empty() {
-                    groups.groups.push((Row::new(), groups.states()));
-                }
-                Work::Groups(Box::new(groups))
+                let keys = keys.into_iter().map(|form| form.expr()).collect::<Result<_, _>>()?;
+                let calls = calls.into_iter().map(|call| call.call()).collect::<Result<_, _>>()?;
+                Work::Groups(Box::new(Groups::new(keys, calls, &mut decoded)?))
             }
         };
-        let wanted = |which: &[bool]| {
-            (0..width).filter(|place| which[*place]).map(|place| (place, ordinals[place])).collect::<Vec<_>>()
-        };
-        late.iter_mut().zip(&early).for_each(|(late, early)| *late &= !early);
         Ok(Runner {
-            first: wanted(&early),
-            then: wanted(&late),
+            filter: Filter { join_keys: ColumnFilter::decode_all(rest, &compiler)?, conditions },
             codec,
-            filter,
             limit: limit.unwrap_or(u64::MAX),
             work,
             row: vec![Value::Null; width],
@@ -136,14 +141,9 @@ impl Runner {
     /// What the gateway would report for this row.
     #[inline]
     pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
-        self.semantics.apply(|| self.apply_filter(value))
-    }
-
-    #[inline]
-    fn apply_filter(&mut self, value: &[u8]) -> Result<bool, Error> {
-        self.codec.decode_into(value, &self.first, &mut self.row)?;
-        let scope = Scope::of(&self.session);
-        self.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&scope, &self.row))
+        let Runner { codec, filter, row, session, semantics, .. } = self;
+        let mut row = CurrentRow { stored: codec.view(value)?, codec, values: row, scope: Scope::of(session) };
+        semantics.apply(|| filter.passes(&mut row))
     }
 
     /// Takes a row in, and says whether the page has to end with it.
@@ -154,31 +154,33 @@ impl Runner {
         self.semantics.apply(|| self.process_row(key, value))
     }
 
+    #[inline]
     fn process_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
-        if !self.apply_filter(value)? {
+        let Runner { codec, filter, limit, work, row, session, passed, .. } = self;
+        let mut row = CurrentRow { stored: codec.view(value)?, codec, values: row, scope: Scope::of(session) };
+        if !filter.passes(&mut row)? {
             return Ok(false);
         }
-        let Runner { codec, then, limit, work, row, session, passed, .. } = self;
-        let scope = Scope::of(session);
-        codec.decode_into(value, then, row)?;
         let full = match work {
-            Work::Rows { places, keyed: true, out, scratch } => {
+            Work::Rows { places, columns, keyed: true, out, scratch } => {
+                row.decode(columns)?;
                 scratch.clear();
                 for place in places.iter() {
-                    put(&row[*place], scratch)?;
+                    put(&row.values[*place], scratch)?;
                 }
                 put(&Raw(key), out)?;
                 put(&Raw(scratch), out)?;
                 out.len() >= OUTPUT_BYTES || *passed >= OUTPUT_ROWS
             }
-            Work::Rows { places, out, .. } => {
+            Work::Rows { places, columns, out, .. } => {
+                row.decode(columns)?;
                 for place in places.iter() {
-                    put(&row[*place], out)?;
+                    put(&row.values[*place], out)?;
                 }
                 // Of rows without columns their number comes out.
                 out.len() >= OUTPUT_BYTES || (*passed >= OUTPUT_ROWS && !places.is_empty())
             }
-            Work::Groups(groups) => groups.take(&scope, row)?,
+            Work::Groups(groups) => groups.take(&mut row)?,
         };
         *passed += 1;
         Ok(full || *passed >= *limit)
@@ -195,88 +197,11 @@ impl Runner {
                 Ok(out.into())
             }
             Work::Rows { out, .. } => Ok(out.into()),
-            Work::Groups(groups) => {
-                if let Some(error) = groups.failed {
-                    return Err(error);
-                }
-                let mut out = Vec::new();
-                // Without rows there is nothing to say, not even of the one group of a query without GROUP BY.
-                if self.passed > 0 {
-                    for (key, states) in &groups.groups {
-                        key.iter().try_for_each(|value| put(value, &mut out))?;
-                        for state in states {
-                            state.save()?.iter().try_for_each(|value| put(value, &mut out))?;
-                        }
-                    }
-                }
-                Ok(out.into())
-            }
+            // A page without rows has no groups, even without GROUP BY.
+            Work::Groups(_) if self.passed == 0 => Ok(Bytes::new()),
+            Work::Groups(groups) => groups.finish().map(Bytes::from),
         }
     }
-}
-
-impl Groups {
-    fn states(&self) -> States {
-        self.calls.iter().map(|call| call.function.new_state()).collect()
-    }
-
-    fn take(&mut self, scope: &Scope<'_>, row: &[Value]) -> Result<bool, Error> {
-        // Everything is worked out before any state changes.
-        let key: Row = self.keys.iter().map(|key| key.eval(scope, row)).collect::<Result<_, _>>()?;
-        let mut arguments: Vec<Option<Row>> = Vec::with_capacity(self.calls.len());
-        for call in &self.calls {
-            let counts = match &call.filter {
-                Some(filter) => filter.holds(scope, row)?,
-                None => true,
-            };
-            arguments.push(if counts {
-                Some(call.arguments.iter().map(|argument| argument.eval(scope, row)).collect::<Result<_, _>>()?)
-            } else {
-                None
-            });
-        }
-        let place = if self.keys.is_empty() {
-            0
-        } else if let Some(place) = self.places.get(&key) {
-            *place
-        } else {
-            let place = self.groups.len();
-            self.held += 2 * crate::value::row_memory(&key);
-            self.groups.push((key.clone(), self.states()));
-            self.places.insert(key, place);
-            place
-        };
-        for (state, arguments) in self.groups[place].1.iter_mut().zip(arguments) {
-            let Some(arguments) = arguments else { continue };
-            let before = state.memory();
-            if let Err(error) = state.update(&arguments) {
-                self.failed = Some(error);
-                return Ok(true);
-            }
-            self.held += state.memory().saturating_sub(before);
-        }
-        Ok(self.groups.len() >= GROUPS_MAX || self.held >= OUTPUT_BYTES)
-    }
-}
-
-fn note<'a>(exprs: impl Iterator<Item = &'a Expr>, used: &mut [bool]) -> Result<(), Error> {
-    let mut beyond = false;
-    for expr in exprs {
-        expr.walk(&mut |part| {
-            if let Expr::Column(place) = part {
-                match used.get_mut(*place) {
-                    Some(used) => *used = true,
-                    None => beyond = true,
-                }
-            }
-        });
-    }
-    if beyond { Err(no_place()) } else { Ok(()) }
-}
-
-#[cold]
-fn no_place() -> Error {
-    Error::internal("a program refers to a place that its rows do not have")
 }
 
 /// Where a program stopped: the row that failed it, and why. What came before that row is done.

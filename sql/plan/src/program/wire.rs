@@ -12,8 +12,29 @@ pub(super) fn damaged<E>(_: E) -> Error {
 
 /// Appends something to bytes.
 pub(super) fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Error> {
-    *out = postcard::to_extend(value, std::mem::take(out)).map_err(damaged)?;
-    Ok(())
+    postcard::serialize_with_flavor(value, Append(out)).map_err(damaged)
+}
+
+struct Append<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Append<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
 }
 
 /// Bytes, which are written as what they are and not one by one.

@@ -17,12 +17,14 @@
 //! is XX001; checksums are the storage's.
 
 mod containers;
+mod view;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 pub use containers::{read_item, write_item};
+pub use view::{Field, Location, RowView, stored_decimal, stored_integer};
 
 use crate::error::{Error, SqlState};
 use crate::extended::codec;
@@ -180,21 +182,6 @@ impl RowCodec {
         Ok(())
     }
 
-    /// Puts columns into a row that is there already: pairs of its places and the ordinals of the columns.
-    ///
-    /// # Errors
-    /// XX001 for bytes that are no row of this table.
-    pub fn decode_into(&self, row: &[u8], wanted: &[(usize, usize)], out: &mut [Value]) -> Result<(), Error> {
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let parts = self.parts(row)?;
-        for &(place, ordinal) in wanted {
-            out[place] = self.column(&parts, ordinal)?;
-        }
-        Ok(())
-    }
-
     /// The types of the columns, and what those that a row lacks read as.
     pub fn layout(&self) -> impl Iterator<Item = (&Type, &Value)> {
         self.columns.iter().map(|column| (&column.ty, &column.missing))
@@ -208,13 +195,11 @@ impl RowCodec {
         self.column(&self.parts(row)?, ordinal)
     }
 
+    #[inline]
     fn parts<'a>(&self, row: &'a [u8]) -> Result<Parts<'a>, Error> {
         let (&[header, low, high], rest) = row.split_first_chunk::<HEADER>().ok_or_else(damaged)?;
         if header & VERSION_MASK != VERSION {
-            return Err(Error::corrupted(format!(
-                "a row has format version {}, known is {VERSION}",
-                header & VERSION_MASK
-            )));
+            return Err(unknown_version(header & VERSION_MASK));
         }
         let count = usize::from(u16::from_le_bytes([low, high]));
         let wide = header & WIDE != 0;
@@ -246,6 +231,7 @@ impl RowCodec {
 }
 
 impl Parts<'_> {
+    #[inline]
     fn end(&self, place: usize) -> usize {
         if self.wide {
             let at = place * 4;
@@ -388,7 +374,7 @@ fn read_varying(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
     let text = || std::str::from_utf8(bytes).map_err(|_| damaged());
     Ok(match ty {
         Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Void => Value::Text(Arc::from(text()?)),
-        Type::Char(length) => Value::Char(pad(text()?.to_owned(), *length).into()),
+        Type::Char(length) => Value::Char(padded(text()?, *length)),
         Type::Bytea => Value::Bytes(Arc::from(bytes)),
         Type::Numeric(_) => Value::Numeric(read_numeric(bytes)?),
         Type::Array(element) if !has_binary_arrays(element) => containers::read_array(element, bytes)?,
@@ -398,6 +384,17 @@ fn read_varying(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
         Type::Extended(..) | Type::User(_) => (codec(ty)?.load)(bytes, ty)?,
         _ => return Err(damaged()),
     })
+}
+
+/// The value of a `character(length)`. A short one takes a single allocation.
+fn padded(text: &str, length: Option<u32>) -> Arc<str> {
+    let mut buffer = [b' '; 64];
+    let end = text.len() + length.map_or(0, |length| (length as usize).saturating_sub(text.chars().count()));
+    let short = buffer.get_mut(..end).and_then(|short| {
+        short[..text.len()].copy_from_slice(text.as_bytes());
+        std::str::from_utf8(short).ok()
+    });
+    short.map_or_else(|| pad(text.to_owned(), length).into(), Arc::from)
 }
 
 /// The most bytes of an inline `numeric`. Any longer one is in the long form of feature level 3.
@@ -432,6 +429,9 @@ fn read_numeric(bytes: &[u8]) -> Result<Numeric, Error> {
         let exponent = i32::from_le_bytes([bytes[2], bytes[3], bytes[4], bytes[5]]);
         return Numeric::from_heap_parts(&bytes[6..], exponent, scale).ok_or_else(damaged);
     }
+    if let Some((coefficient, scale)) = stored_decimal(bytes) {
+        return Numeric::new(coefficient.into(), scale);
+    }
     let (&scale, coefficient) = bytes.split_first().ok_or_else(damaged)?;
     if coefficient.is_empty() {
         return match scale {
@@ -445,6 +445,11 @@ fn read_numeric(bytes: &[u8]) -> Result<Numeric, Error> {
     let mut whole = if negative { [0xFF; 16] } else { [0; 16] };
     whole.get_mut(..coefficient.len()).ok_or_else(damaged)?.copy_from_slice(coefficient);
     Numeric::new(i128::from_le_bytes(whole), scale).map_err(|_| damaged())
+}
+
+#[cold]
+fn unknown_version(version: u8) -> Error {
+    Error::corrupted(format!("a row has format version {version}, known is {VERSION}"))
 }
 
 #[cold]

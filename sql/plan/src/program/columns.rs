@@ -1,0 +1,70 @@
+//! The columns of the current row that expressions without a kernel need, decoded on demand.
+
+use super::kernel::Compiler;
+use crate::error::Error;
+use crate::plan::expression::{Expr, Scope};
+use crate::row::{RowCodec, RowView};
+use crate::value::Value;
+
+/// Pairs of a place in the row that expressions see, and the ordinal of its column.
+pub(super) type Columns = Vec<(usize, usize)>;
+
+/// Tracks which columns are decoded for every row that gets to a step of a program.
+pub(super) struct Decoded<'a> {
+    pub compiler: &'a Compiler<'a>,
+    known: Vec<bool>,
+}
+
+impl<'a> Decoded<'a> {
+    pub(super) fn new(compiler: &'a Compiler<'a>) -> Decoded<'a> {
+        Decoded { compiler, known: vec![false; compiler.ordinals.len()] }
+    }
+
+    /// The columns of `exprs` that are not decoded yet.
+    pub(super) fn missing<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Columns, Error> {
+        let mut places = used_places(exprs);
+        if places.last().is_some_and(|place| *place >= self.known.len()) {
+            return Err(Error::internal("a pushdown plan refers to a column that its rows do not have"));
+        }
+        places.retain(|place| !self.known[*place]);
+        Ok(places.into_iter().map(|place| (place, self.compiler.ordinals[place])).collect())
+    }
+
+    /// The same, for a step that decodes them for every row.
+    pub(super) fn add<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Columns, Error> {
+        let columns = self.missing(exprs)?;
+        columns.iter().for_each(|(place, _)| self.known[*place] = true);
+        Ok(columns)
+    }
+}
+
+/// The places of the columns in `exprs`, sorted.
+pub(super) fn used_places<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Vec<usize> {
+    let mut places = Vec::new();
+    for expr in exprs {
+        expr.walk(&mut |part| {
+            if let Expr::Column(place) = part {
+                places.push(*place);
+            }
+        });
+    }
+    places.sort_unstable();
+    places.dedup();
+    places
+}
+
+/// The row that a program is working on.
+pub(super) struct CurrentRow<'a> {
+    pub stored: RowView<'a>,
+    pub codec: &'a RowCodec,
+    /// Only the columns that were decoded for this row are valid.
+    pub values: &'a mut [Value],
+    pub scope: Scope<'a>,
+}
+
+impl CurrentRow<'_> {
+    #[inline]
+    pub(super) fn decode(&mut self, columns: &Columns) -> Result<(), Error> {
+        if columns.is_empty() { Ok(()) } else { self.codec.decode_into(&self.stored, columns, self.values) }
+    }
+}
