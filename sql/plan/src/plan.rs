@@ -14,6 +14,7 @@ pub mod from;
 pub mod index_path;
 pub mod init_calls;
 pub mod inverted;
+pub mod join_filter;
 pub mod level;
 pub mod locking;
 pub mod merge;

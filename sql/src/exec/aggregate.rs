@@ -2,11 +2,14 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
+
 use super::Frame;
 use super::select::compare_values;
 use crate::error::Error;
 use crate::functions::Accumulator;
 use crate::functions::aggregate::Seen;
+use crate::plan::expression::{Expr, Scope};
 use crate::plan::level::AggregateCall;
 use crate::plan::select::Grouping;
 use crate::program::{self, Partial};
@@ -17,47 +20,42 @@ const GROUP_BYTES: usize = 128;
 
 pub(super) struct Groups<'a> {
     grouping: &'a Grouping,
-    /// The only group of a query without GROUP BY.
-    whole: Option<Vec<State>>,
-    groups: HashMap<Row, Vec<State>>,
-    /// Keys in the order of their first row, so that answers do not depend on hashing.
-    order: Vec<Row>,
+    /// The number of each key's group. Groups are numbered in the order of their first rows, so that results do not
+    /// depend on hashing. A query without GROUP BY has one group, whose key is empty.
+    numbers: HashMap<Row, usize, RandomState>,
+    /// By group, then by aggregate.
+    states: Vec<State>,
     held: usize,
 }
 
 /// One aggregate of one group.
 struct State {
     accumulator: Box<dyn Accumulator>,
-    seen: Option<Seen>,
+    seen: Option<Box<Seen>>,
     /// Arguments to be sorted first, with their sort keys.
     sorted: Option<Vec<(Row, Row)>>,
 }
 
 impl<'a> Groups<'a> {
     pub(super) fn new(grouping: &'a Grouping) -> Groups<'a> {
-        let whole = grouping.keys.is_empty().then(|| states(grouping));
-        Groups { grouping, whole, groups: HashMap::new(), order: Vec::new(), held: 0 }
+        let mut groups = Groups { grouping, numbers: HashMap::default(), states: Vec::new(), held: 0 };
+        if grouping.keys.is_empty() {
+            groups.states_of(&[]);
+        }
+        groups
     }
 
-    /// Takes rows in, and says whether what that holds may be held.
+    /// Adds rows, and returns whether the groups still fit in memory.
     pub(super) fn take(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> Result<bool, Error> {
-        let scope = run.scope();
+        let (scope, grouping) = (run.scope(), self.grouping);
+        let (mut key, mut arguments) = (Row::new(), Row::new());
         for row in &rows {
-            let states = match &mut self.whole {
-                Some(states) => states,
-                None => {
-                    let key: Row =
-                        self.grouping.keys.iter().map(|key| key.eval(&scope, row)).collect::<Result<_, _>>()?;
-                    if !self.groups.contains_key(&key) {
-                        self.held += 2 * row_memory(&key) + GROUP_BYTES * (1 + self.grouping.aggregates.len());
-                        self.order.push(key.clone());
-                    }
-                    self.groups.entry(key).or_insert_with(|| states(self.grouping))
-                }
-            };
-            for (state, call) in states.iter_mut().zip(&self.grouping.aggregates) {
-                self.held += state.take(call, &scope, row)?;
+            evaluate_into(&grouping.keys, &scope, row, &mut key)?;
+            let mut held = 0;
+            for (state, call) in self.states_of(&key).iter_mut().zip(&grouping.aggregates) {
+                held += state.take(call, &scope, row, &mut arguments)?;
             }
+            self.held += held;
             if self.held > run.work_memory {
                 break;
             }
@@ -65,14 +63,13 @@ impl<'a> Groups<'a> {
         Ok(self.held <= run.work_memory)
     }
 
-    /// Takes in groups that were begun where their rows are, and says whether what that holds may be held.
+    /// Merges the partial groups of a replica, and returns whether the groups still fit in memory.
     pub(super) fn merge(&mut self, output: &[u8], run: &Frame<'_>) -> Result<bool, Error> {
         for Partial { key, states: saved } in
             program::groups(output, self.grouping.keys.len(), &self.grouping.aggregates)?
         {
-            let states = self.states_of(key);
             let mut held = 0;
-            for (state, saved) in states.iter_mut().zip(saved) {
+            for (state, saved) in self.states_of(&key).iter_mut().zip(saved) {
                 let before = state.accumulator.memory();
                 state.accumulator.merge(&saved)?;
                 held += state.accumulator.memory().saturating_sub(before);
@@ -82,34 +79,31 @@ impl<'a> Groups<'a> {
         Ok(self.held <= run.work_memory)
     }
 
-    /// The states of a group, which is a new one if need be.
-    fn states_of(&mut self, key: Row) -> &mut Vec<State> {
-        let Groups { grouping, whole, groups, order, held } = self;
-        match whole {
-            Some(states) => states,
-            None => {
-                if !groups.contains_key(&key) {
-                    *held += 2 * row_memory(&key) + GROUP_BYTES * (1 + grouping.aggregates.len());
-                    order.push(key.clone());
-                }
-                groups.entry(key).or_insert_with(|| states(grouping))
-            }
-        }
+    /// The states of a group, which is added if it is new.
+    fn states_of(&mut self, key: &[Value]) -> &mut [State] {
+        let calls = &self.grouping.aggregates;
+        let known = if key.is_empty() && !self.numbers.is_empty() { Some(&0) } else { self.numbers.get(key) };
+        let number = known.copied().unwrap_or_else(|| {
+            self.held += row_memory(key) + GROUP_BYTES * (1 + calls.len());
+            self.states.extend(calls.iter().map(State::new));
+            // The key becomes the group's result row.
+            let mut row = Row::with_capacity(key.len() + calls.len());
+            row.extend_from_slice(key);
+            let number = self.numbers.len();
+            self.numbers.insert(row, number);
+            number
+        });
+        &mut self.states[number * calls.len()..][..calls.len()]
     }
 
-    /// One row a group: keys, then results; those for which HAVING holds.
-    pub(super) fn finish(mut self, run: &Frame<'_>) -> Result<Vec<Row>, Error> {
+    /// One row for each group that passes HAVING: its keys, then its results.
+    pub(super) fn finish(self, run: &Frame<'_>) -> Result<Vec<Row>, Error> {
         let scope = run.scope();
-        let mut rows = Vec::new();
-        let groups: Vec<(Row, Vec<State>)> = match self.whole.take() {
-            Some(states) => vec![(Vec::new(), states)],
-            None => {
-                let mut groups = std::mem::take(&mut self.groups);
-                self.order.into_iter().filter_map(|key| groups.remove_entry(&key)).collect()
-            }
-        };
-        for (mut row, states) in groups {
-            for (state, call) in states.into_iter().zip(&self.grouping.aggregates) {
+        let mut keys = vec![Row::new(); self.numbers.len()];
+        self.numbers.into_iter().for_each(|(key, number)| keys[number] = key);
+        let (mut states, mut rows) = (self.states.into_iter(), Vec::new());
+        for mut row in keys {
+            for (call, state) in self.grouping.aggregates.iter().zip(&mut states) {
                 row.push(state.finish(call)?);
             }
             let kept = match &self.grouping.having {
@@ -124,39 +118,42 @@ impl<'a> Groups<'a> {
     }
 }
 
-fn states(grouping: &Grouping) -> Vec<State> {
-    let state = |call: &AggregateCall| State {
-        accumulator: call.function.new_state(),
-        seen: call.distinct.then(Seen::default),
-        sorted: (!call.order_by.is_empty()).then(Vec::new),
-    };
-    grouping.aggregates.iter().map(state).collect()
+fn evaluate_into(exprs: &[Expr], scope: &Scope<'_>, row: &[Value], values: &mut Row) -> Result<(), Error> {
+    values.clear();
+    exprs.iter().try_for_each(|expr| expr.eval(scope, row).map(|value| values.push(value)))
 }
 
 impl State {
-    /// Takes in one row; the bytes that it holds more than before.
+    fn new(call: &AggregateCall) -> State {
+        State {
+            accumulator: call.function.new_state(),
+            seen: call.distinct.then(Box::default),
+            sorted: (!call.order_by.is_empty()).then(Vec::new),
+        }
+    }
+
+    /// Adds one row, and returns the bytes that it holds more than before. `arguments` is scratch space.
     fn take(
         &mut self,
         call: &AggregateCall,
-        scope: &crate::plan::expression::Scope<'_>,
+        scope: &Scope<'_>,
         row: &[Value],
+        arguments: &mut Row,
     ) -> Result<usize, Error> {
         if let Some(filter) = &call.filter
             && !filter.holds(scope, row)?
         {
             return Ok(0);
         }
-        // count(*), and aggregates over one plain column, need no copies of their arguments.
         if call.arguments.is_empty() {
             self.accumulator.update(&[])?;
             return Ok(0);
         }
         let mut held = 0;
-        let arguments: Row =
-            call.arguments.iter().map(|argument| argument.eval(scope, row)).collect::<Result<_, _>>()?;
+        evaluate_into(&call.arguments, scope, row, arguments)?;
         if let Some(seen) = &mut self.seen {
             let before = seen.memory();
-            if !seen.insert(&arguments) {
+            if !seen.insert(arguments) {
                 return Ok(0);
             }
             held += seen.memory() - before;
@@ -164,12 +161,12 @@ impl State {
         match &mut self.sorted {
             Some(rows) => {
                 let keys: Row = call.order_by.iter().map(|(key, ..)| key.eval(scope, row)).collect::<Result<_, _>>()?;
-                held += row_memory(&keys) + row_memory(&arguments);
-                rows.push((keys, arguments));
+                held += row_memory(&keys) + row_memory(arguments);
+                rows.push((keys, arguments.clone()));
             }
             None => {
                 let before = self.accumulator.memory();
-                self.accumulator.update(&arguments)?;
+                self.accumulator.update(arguments)?;
                 held += self.accumulator.memory().saturating_sub(before);
             }
         }

@@ -213,6 +213,10 @@ impl EvalContext for StatementContext {
         self.top_level.settings.changed_view().as_ref().unwrap_or(&self.settings).get(name)
     }
 
+    fn work_memory(&self) -> usize {
+        self.remembered.work_memory
+    }
+
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
         check_privilege(name, self.rights()?.is_superuser)?;
         let (name, scope) = (name.to_lowercase(), if local { SetScope::Local } else { SetScope::Session });

@@ -84,6 +84,15 @@ impl OperatorState {
         })
     }
 
+    /// The outer input of a join.
+    pub(super) fn outer(&mut self) -> Option<&mut SelectStream> {
+        match self {
+            OperatorState::NestedLoop(state) => Some(&mut state.outer),
+            OperatorState::HashJoin(state) => Some(&mut state.outer),
+            _ => None,
+        }
+    }
+
     pub(super) fn next<'a, 'r: 'a>(
         &'a mut self,
         operator: &'a Operator,
@@ -151,7 +160,16 @@ impl Output {
 
 /// Reads all rows of a plan into memory.
 async fn read_all(plan: &SelectPlan, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Vec<Row>, Error> {
-    let (mut stream, mut rows, mut held) = (SelectStream::start(plan, frame, None)?, Vec::new(), 0);
+    read_rest(SelectStream::start(plan, frame, None)?, plan, frame, reader).await
+}
+
+async fn read_rest(
+    mut stream: SelectStream,
+    plan: &SelectPlan,
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<Vec<Row>, Error> {
+    let (mut rows, mut held) = (Vec::new(), 0);
     while let Some(batch) = stream.pull(plan, frame, reader, usize::MAX).await? {
         held += memory(&batch);
         frame.admit(held)?;

@@ -8,15 +8,17 @@ use crate::error::Error;
 use crate::plan::access::Access;
 use crate::plan::expression::Expr;
 use crate::plan::portable::{self, Takes};
-use crate::plan::pushdown::{Pushdown, conditions, pushdown, replicas_agree};
+use crate::plan::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree};
 use crate::plan::select::{SelectPlan, Source};
-use crate::program::{self, Parts, Wanted};
+use crate::program::{self, KeyFilter, Parts, Wanted};
 use crate::value::Row;
 
 /// What one execution of a query has the replicas do.
 pub(super) struct Pushed {
     /// The program.
     pub(super) program: Bytes,
+    /// The program without key filters.
+    unfiltered: Bytes,
     what: Pushdown,
     keyed: bool,
     width: usize,
@@ -25,16 +27,43 @@ pub(super) struct Pushed {
 impl Pushed {
     /// For a query with this LIMIT and OFFSET together; `None` if all of it is done here.
     pub(super) fn new(plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<Pushed> {
-        let Source::Table(access) = &plan.source else { return None };
         let scope = run.scope();
         let what = pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
+        Pushed::of(what, plan, run, limit)
+    }
+
+    /// For a query that is to get key filters, which are worth a program by themselves.
+    pub(super) fn for_key_filters(plan: &SelectPlan, run: &Frame<'_>) -> Option<Pushed> {
+        let scope = run.scope();
+        let what = possible_pushdown(plan, run.context.grid_semantics(), &mut |expr| expr.eval(&scope, &[]).ok())?;
+        Pushed::of(what, plan, run, None)
+    }
+
+    fn of(what: Pushdown, plan: &SelectPlan, run: &Frame<'_>, limit: Option<u64>) -> Option<Pushed> {
+        let Source::Table(access) = &plan.source else { return None };
         let program = encode(plan, access, &what, run, limit)?;
-        Some(Pushed { program, what, keyed: is_keyed(access), width: access.columns.len() })
+        Some(Pushed {
+            unfiltered: program.clone(),
+            program,
+            what,
+            keyed: is_keyed(access),
+            width: access.columns.len(),
+        })
+    }
+
+    pub(super) fn has_key_filter(&self) -> bool {
+        self.program.len() > self.unfiltered.len()
+    }
+
+    /// Has the replicas drop the rows whose column at `place` is not in `filter`.
+    pub(super) fn add_key_filter(&mut self, place: usize, filter: &KeyFilter) -> Result<(), Error> {
+        self.program = filter.add_to(&self.program, place)?;
+        Ok(())
     }
 
     /// See [`crate::storage::Scan::condition`].
     pub(super) fn condition(&self) -> Option<Bytes> {
-        (self.what.conditions > 0).then(|| self.program.clone())
+        (self.what.conditions > 0).then(|| self.unfiltered.clone())
     }
 
     /// Whether what comes back are groups.

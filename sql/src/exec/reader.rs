@@ -316,6 +316,11 @@ impl RangeReader {
         self.done
     }
 
+    /// Whether its next page is read together with those of other ranges.
+    pub(super) fn is_batched(&self, reader: &Reader<'_>) -> bool {
+        self.may_batch && reader.is_batched()
+    }
+
     /// The request for the beginnings of `ranges`, each read as `scan` says.
     pub(super) fn batch(scan: &Scan, ranges: Vec<(Placement, std::ops::Range<Bytes>)>) -> RangeScan {
         let rows_max = scan.limit.map_or(RANGE_ROWS, |limit| limit.clamp(1, RANGE_ROWS.into()) as u32);
@@ -344,7 +349,7 @@ impl RangeReader {
         if self.done {
             return Ok(None);
         }
-        if self.may_batch && reader.is_batched() {
+        if self.is_batched(reader) {
             let batch = RangeReader::batch(&self.scan, vec![(self.scan.placement, self.scan.range.clone())]);
             let first = Box::pin(reader.scan_ranges(RangeScan { short: self.is_short_in_batch, ..batch }))
                 .await?

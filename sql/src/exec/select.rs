@@ -9,15 +9,17 @@ use bytes::Bytes;
 use super::aggregate::Groups;
 use super::profile::{Meter, Part, Stopwatch};
 use super::pushdown::Pushed;
-use super::source::{Found, Pulled, SourceState, TableReader, lock};
+use super::source::{Found, Pulled, SourceState, TableReader, deeper, lock};
 use super::{BATCH_ROWS, Frame, Reader, Run};
 use crate::error::{Error, SqlState};
-use crate::plan::access::Access;
+use crate::plan::access::{Access, Path};
 use crate::plan::explain::Stage;
 use crate::plan::expression::Expr;
+use crate::plan::join_filter::{Origin, origin};
 use crate::plan::pushdown::conditions;
 use crate::plan::routine_call::Calls as _;
 use crate::plan::select::{SelectPlan, SortKey, Source};
+use crate::program::KeyFilter;
 use crate::storage::Transaction;
 use crate::value::{Row, Value, row_memory};
 
@@ -50,6 +52,8 @@ pub struct SelectStream {
     source: SourceState,
     /// What is done where the rows are read.
     pushed: Option<Pushed>,
+    /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
+    is_pushdown_deferred: bool,
     /// Rows worked out and not yet given; `None` as long as the stages stream, or have not begun to collect.
     ready: Option<std::vec::IntoIter<Row>>,
     /// Whether the source gives what comes out of the stages: there was too much for them, and the engine does their work.
@@ -89,12 +93,15 @@ impl SelectStream {
         let skip = row_count(plan.offset.as_ref(), SqlState::INVALID_ROW_COUNT_IN_OFFSET, "OFFSET", run)?.unwrap_or(0);
         let hint = hint.filter(|_| left.is_none());
         let limit = left.or(hint).map(|rows| rows.saturating_add(skip));
-        let pushed = Pushed::new(plan, run, limit);
+        let is_pushdown_deferred = !run.arguments.is_empty()
+            && matches!(&plan.source, Source::Table(access) if matches!(access.path, Path::Range(_)));
+        let pushed = if is_pushdown_deferred { None } else { Pushed::new(plan, run, limit) };
         // A table needs the limit to decide when to lock its rows.
         let limit = limit.filter(|_| plan.streams() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
             source: SourceState::new(plan, run, limit, pushed.as_ref())?,
             pushed,
+            is_pushdown_deferred,
             ready: None,
             moved: false,
             unprojected: Vec::new().into_iter(),
@@ -181,6 +188,30 @@ impl SelectStream {
         }
         self.done = true;
         Ok(None)
+    }
+
+    /// Lets the stream leave out rows whose column at `place` is not in `filter`. It must not have been pulled yet.
+    pub(super) fn add_key_filter(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        place: usize,
+        filter: &KeyFilter,
+    ) -> Result<(), Error> {
+        match (origin(plan, place), &mut self.source) {
+            (Some(Origin::Input(input, place)), source) => source
+                .first_input()
+                .map_or(Ok(()), |stream| deeper(|| stream.add_key_filter(input, run, place, filter))),
+            (Some(Origin::Scan(place)), SourceState::Table(reader)) => {
+                let known = self.pushed.take_if(|pushed| pushed.has_key_filter());
+                let Some(mut pushed) = known.or_else(|| Pushed::for_key_filters(plan, run)) else { return Ok(()) };
+                pushed.add_key_filter(place, filter)?;
+                reader.push_down(&pushed);
+                (self.pushed, self.is_pushdown_deferred, self.hint) = (Some(pushed), false, None);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn time(&self, part: Part) -> Option<Stopwatch> {
@@ -270,6 +301,14 @@ impl SelectStream {
         demand: usize,
     ) -> Result<Option<Batch>, Error> {
         let _stopwatch = self.time(Part::Source);
+        if let (true, SourceState::Table(reader)) = (self.is_pushdown_deferred, &mut self.source)
+            && !reader.is_done()
+            && !reader.is_batched(storage)
+        {
+            let limit = self.left.or(self.hint).map(|rows| rows.saturating_add(self.skip));
+            (self.pushed, self.is_pushdown_deferred) = (Pushed::new(plan, run, limit), false);
+            self.pushed.iter().for_each(|pushed| reader.push_down(pushed));
+        }
         let whole = conditions(&plan.filter);
         let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushed) {
             _ if !self.unfiltered.0.is_empty() => {
@@ -392,10 +431,8 @@ impl SelectStream {
                     self.count(Stage::Source, groups.len());
                 }
                 self.count(Stage::Group, groups.len());
-                for rows in groups.chunks(BATCH_ROWS) {
-                    if !output.take_all(rows.to_vec(), run)? {
-                        return Ok(None);
-                    }
+                if !output.take_all(groups, run)? {
+                    return Ok(None);
                 }
             }
         }
@@ -572,13 +609,13 @@ struct Collected<'a> {
     plan: &'a SelectPlan,
     wanted: Option<usize>,
     rows: Vec<Row>,
-    seen: HashSet<Row>,
+    seen: HashSet<Row, foldhash::fast::RandomState>,
     held: usize,
 }
 
 impl<'a> Collected<'a> {
     fn new(plan: &'a SelectPlan, wanted: Option<usize>) -> Collected<'a> {
-        Collected { plan, wanted, rows: Vec::new(), seen: HashSet::new(), held: 0 }
+        Collected { plan, wanted, rows: Vec::new(), seen: HashSet::default(), held: 0 }
     }
 
     /// Adds the output of rows, and says whether it may be held.

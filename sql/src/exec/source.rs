@@ -122,6 +122,15 @@ impl SourceState {
         })
     }
 
+    /// The stream that a key filter [goes to](crate::plan::join_filter::Origin::Input).
+    pub(super) fn first_input(&mut self) -> Option<&mut SelectStream> {
+        match self {
+            SourceState::Subquery(stream) => Some(stream),
+            SourceState::Operator(state) => state.outer(),
+            _ => None,
+        }
+    }
+
     /// Whether it is certain that nothing is left.
     pub(super) fn is_done(&self) -> bool {
         match self {
@@ -221,7 +230,7 @@ impl SourceState {
 }
 
 /// Runs a step into an input with enough stack: plans are as deep as their queries.
-fn deeper<T>(step: impl FnOnce() -> T) -> T {
+pub(super) fn deeper<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }
 
@@ -304,6 +313,18 @@ impl TableReader {
             TableReader::Keys(keys, _) => keys.len() == 0,
             TableReader::Scan(range) => range.is_done(),
             TableReader::Index(reader) => reader.is_done(),
+        }
+    }
+
+    /// Whether its next rows are read without a pushdown plan, together with those of other runs.
+    pub(super) fn is_batched(&self, storage: &Reader<'_>) -> bool {
+        matches!(self, TableReader::Scan(range) if range.is_batched(storage))
+    }
+
+    /// Sets the pushdown plan and the condition for the following pages of a scan.
+    pub(super) fn push_down(&mut self, pushed: &Pushed) {
+        if let TableReader::Scan(range) = self {
+            (range.scan.program, range.scan.condition) = (Some(pushed.program.clone()), pushed.condition());
         }
     }
 

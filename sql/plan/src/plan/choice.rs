@@ -16,6 +16,11 @@ use crate::catalog::{Role, Table};
 use crate::table_statistics::TableStatistics;
 
 const ROWS_MIN: f64 = 1000.0;
+/// Beyond this many rows, a scan reads all replica sets in parallel and its fixed costs no longer matter.
+const LONG_SCAN_ROWS: f64 = 10_000.0;
+/// A further row of a long scan that the replicas filter, and sending one that passes.
+const FILTERED_ROW: f64 = 0.2;
+pub(super) const SHIPPED_ROW: f64 = 0.3;
 /// A row that is fetched by its key.
 const FETCH: f64 = 4.0;
 /// A row that is read from an index entry or a key range, where replicas do not filter.
@@ -105,9 +110,16 @@ impl Binder<'_> {
         let mut remaining = filter.to_vec();
         let path = choose_path(table, &access.columns, &mut remaining);
         if let Path::Keys(values) = &path {
-            // Nothing beats whole keys, so these plans do not depend on statistics.
+            // Nothing beats whole keys, so only the order of a join depends on the statistics of these plans.
             let keys: f64 = values.iter().map(Estimator::count).product();
-            let estimator = Estimator { context: self.context, column: &|_| Distribution::default() };
+            let mut is_lookup = false;
+            filter.iter().for_each(|it| it.walk(&mut |part| is_lookup |= matches!(part, Expr::Argument(_))));
+            let statistics = if is_lookup && !remaining.is_empty() { self.statistics(table) } else { None };
+            let column = |place: usize| match access.columns.get(place).filter(|_| statistics.is_some()) {
+                Some(position) => Distribution::of_column(table, *position, statistics.as_ref()),
+                None => Distribution::default(),
+            };
+            let estimator = Estimator { context: self.context, column: &column };
             let estimate = Estimate { rows: keys * estimator.all(&remaining), startup: 0.0, total: keys * FETCH };
             return vec![Candidate { path, remaining: Some(remaining), ordered: 0, reverse: false, estimate }];
         }
@@ -131,15 +143,21 @@ impl Binder<'_> {
         let mut selectivity = estimator.all(&conditions);
         let (ordered, reverse) = path.key_order(table, &sorted);
         let cost = |total: f64| Estimate { rows: 0.0, startup: 0.0, total };
+        let is_pushed = access.lock.is_none() && !access.with_key && order.goal.is_none() && ordered == 0;
+        let passing = rows * selectivity;
+        let scan = |read: f64| {
+            let further = if is_pushed { (read - LONG_SCAN_ROWS).max(0.0) } else { 0.0 };
+            cost(SEEK + read - further + further * (FILTERED_ROW + SHIPPED_ROW * (passing / read.max(1.0)).min(1.0)))
+        };
         let mut candidates =
-            vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: cost(SEEK + charged) }];
+            vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: scan(charged) }];
         for bound in &indexes {
             let Some(mut path) = IndexPath::new(bound.clone(), &conditions, self.context) else { continue };
             let (share, is_primary) = (path.share(table, rows, &estimator), bound.index.is_of_rows());
             selectivity = selectivity.min(share);
             if is_primary && !path.needs_spans() {
                 let first = &mut candidates[0];
-                first.estimate = cost(SEEK + share * charged);
+                first.estimate = scan(share * charged);
                 let stops =
                     first.ordered > 0 && order.goal.is_some() && first.remaining.as_ref().is_some_and(Vec::is_empty);
                 if let Path::Range(range) = &mut first.path {

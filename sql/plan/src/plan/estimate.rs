@@ -1,14 +1,17 @@
 //! Row estimates: the fraction of rows that conditions leave, from column statistics where there are any.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::access::{KeyValues, alike, is_fixed};
 use super::expression::{Expr, Scope};
+use super::join_filter::column_of;
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::functions::BinaryOp;
 use crate::table_statistics::{ColumnStatistics, TableStatistics};
-use crate::value::Value;
+use crate::types::Type;
+use crate::value::{USECS_PER_DAY, Value};
 
 /// The rows of a table that has not been sampled yet.
 const DEFAULT_ROWS: f64 = 10_000.0;
@@ -119,6 +122,7 @@ impl Distribution {
         let distinct = self.distinct_values();
         let Some(column) = self.statistics() else { return 1.0 / distinct };
         let Some(value) = value else { return (1.0 - column.null_fraction) / distinct };
+        let value = &converted(value, column);
         if let Some((_, fraction)) = column.most_common.iter().find(|(common, _)| common == value) {
             return *fraction;
         }
@@ -130,6 +134,7 @@ impl Distribution {
     /// The fraction of rows below `value`.
     fn below(&self, value: &Value) -> Option<f64> {
         let column = self.statistics()?;
+        let value = &converted(value, column);
         let common: f64 = column.most_common.iter().filter(|(common, _)| common < value).map(|(_, part)| part).sum();
         let bounds = &column.histogram;
         let position = match bounds.partition_point(|bound| bound < value) {
@@ -148,6 +153,21 @@ impl Distribution {
     }
 }
 
+/// A date or timestamp as a value of the column's type. The time zone makes no difference to an estimate.
+fn converted(value: &Value, column: &ColumnStatistics) -> Value {
+    let micros = match value {
+        Value::Date(days) => i64::from(*days).saturating_mul(USECS_PER_DAY),
+        Value::Timestamp(micros) | Value::TimestampTz(micros) => *micros,
+        _ => return value.clone(),
+    };
+    match column.histogram.first().or(column.most_common.first().map(|(common, _)| common)) {
+        Some(Value::Date(_)) => Value::Date(micros.div_euclid(USECS_PER_DAY) as i32),
+        Some(Value::Timestamp(_)) => Value::Timestamp(micros),
+        Some(Value::TimestampTz(_)) => Value::TimestampTz(micros),
+        _ => value.clone(),
+    }
+}
+
 fn uncommon_fraction(column: &ColumnStatistics) -> f64 {
     (1.0 - column.null_fraction - column.most_common.iter().map(|(_, fraction)| fraction).sum::<f64>()).max(0.0)
 }
@@ -156,6 +176,7 @@ fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Float4(value) => Some(f64::from(*value)),
         Value::Float8(value) => Some(*value),
+        Value::Numeric(number) => Some(number.to_f64()),
         Value::Date(days) => Some(f64::from(*days)),
         Value::Time(micros) | Value::Timestamp(micros) | Value::TimestampTz(micros) => Some(*micros as f64),
         other => other.as_i64().map(|value| value as f64),
@@ -169,12 +190,21 @@ pub(super) struct Estimator<'a> {
 }
 
 impl Estimator<'_> {
-    /// The selectivity of the AND of `conditions`. They count as independent, except for two bounds on one column.
+    /// The selectivity of the AND of `conditions`. They count as independent, except for two bounds on one column,
+    /// and for two ORs on the same columns, of which the optimizer may have derived one from the other.
     pub(super) fn all(&self, conditions: &[Expr]) -> f64 {
         let mut ranges: Vec<(usize, [Option<&Expr>; 2])> = Vec::new();
+        let mut ors: Vec<(BTreeSet<usize>, f64)> = Vec::new();
         let mut selectivity = 1.0;
         for condition in conditions {
             match comparison(condition) {
+                _ if matches!(condition, Expr::Or(_)) => {
+                    let (columns, own) = (columns_of(condition), self.one(condition));
+                    match ors.iter_mut().find(|(known, _)| *known == columns) {
+                        Some((_, least)) => *least = least.min(own),
+                        None => ors.push((columns, own)),
+                    }
+                }
                 Some((Expr::Column(column), op, value)) if !matches!(op, BinaryOp::Equal | BinaryOp::NotEqual) => {
                     let at = ranges.iter().position(|(known, _)| known == column).unwrap_or_else(|| {
                         ranges.push((*column, [None, None]));
@@ -187,6 +217,7 @@ impl Estimator<'_> {
         }
         let range =
             |(column, [lower, upper]): (usize, [Option<&Expr>; 2])| self.range(&(self.column)(column), lower, upper);
+        selectivity *= ors.iter().map(|(_, least)| least).product::<f64>();
         selectivity * ranges.into_iter().map(range).product::<f64>()
     }
 
@@ -263,13 +294,23 @@ impl Estimator<'_> {
     }
 
     fn of(&self, expr: &Expr) -> Distribution {
-        if let Expr::Column(column) = expr { (self.column)(*column) } else { Distribution::default() }
+        column_of(expr).map(self.column).unwrap_or_default()
     }
 
     /// The value of an expression, if it is known before execution.
     fn known(&self, expr: &Expr) -> Option<Value> {
         (is_fixed(expr) && !expr.needs_execution()).then(|| expr.eval(&Scope::of(self.context), &[]).ok())?
     }
+}
+
+fn columns_of(expr: &Expr) -> BTreeSet<usize> {
+    let mut columns = BTreeSet::new();
+    expr.walk(&mut |part| {
+        if let Expr::Column(column) = part {
+            columns.insert(*column);
+        }
+    });
+    columns
 }
 
 pub(super) fn elements(array: &Expr) -> f64 {
@@ -285,7 +326,9 @@ pub(super) fn elements(array: &Expr) -> f64 {
 fn comparison(condition: &Expr) -> Option<(&Expr, BinaryOp, &Expr)> {
     let Expr::Binary(binary) = condition else { return None };
     let (function, left, right) = &**binary;
-    if !function.op.is_comparison() || !alike(&function.left, &function.right) {
+    let is_instant = |ty: &Type| matches!(ty, Type::Date | Type::Timestamp(_) | Type::TimestampTz(_));
+    let are_instants = is_instant(&function.left) && is_instant(&function.right);
+    if !function.op.is_comparison() || !(are_instants || alike(&function.left, &function.right)) {
         return None;
     }
     if is_fixed(right) {

@@ -85,6 +85,15 @@ pub struct HashJoin {
     /// The rest of the join condition, over the columns of both sides.
     pub condition: Option<Expr>,
     pub join_type: JoinType,
+    /// The side whose scan is [filtered](super::join_filter) by the keys of the other side, which is read first.
+    pub filtered: Option<JoinSide>,
+}
+
+/// An input of a hash join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JoinSide {
+    Outer,
+    Inner,
 }
 
 /// Appends the values of expressions that contain subqueries or routine calls to each row.

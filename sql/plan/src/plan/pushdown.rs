@@ -57,6 +57,13 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
 /// The part of a query that is pushed down to replicas with the semantics `replicas`; `None` if there is none.
 pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
+    let pushdown = possible_pushdown(plan, replicas, fixed)?;
+    (pushdown.groups || pushdown.conditions > 0 || is_narrow(access, &pushdown.places)).then_some(pushdown)
+}
+
+/// The same, even if it saves nothing by itself.
+pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
+    let Source::Table(access) = &plan.source else { return None };
     if access.lock.is_some() || access.with_key || !matches!(access.path, Path::Range(_)) {
         return None;
     }
@@ -90,8 +97,7 @@ pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Opt
         }
     }
     let places = (0..used.len()).filter(|place| used[*place]).collect();
-    let pushdown = Pushdown { conditions: pushed, groups, places };
-    (groups || pushed > 0 || is_narrow(access, &pushdown.places)).then_some(pushdown)
+    Some(Pushdown { conditions: pushed, groups, places })
 }
 
 fn note(expr: &Expr, used: &mut [bool]) {

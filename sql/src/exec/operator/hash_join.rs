@@ -1,19 +1,25 @@
 //! The hash join. Without keys it compares every pair of rows.
+//!
+//! If the plan says so, one side is read first, and its keys [filter](crate::plan::join_filter) the scan of the other.
 
 use super::row_table::{RowTable, evaluate_key};
-use super::{Output, Pulled, read_all};
+use super::{Output, Pulled, read_all, read_rest};
 use crate::error::Error;
 use crate::exec::reader::Reader;
-use crate::exec::{Frame, SelectStream};
-use crate::plan::operator::{HashJoin, JoinType};
+use crate::exec::{Frame, SelectStream, memory};
+use crate::plan::join_filter::column_of;
+use crate::plan::operator::{HashJoin, JoinSide, JoinType};
+use crate::program::KeyFilter;
 use crate::value::{Row, Value};
 
 /// A call compares at most this many pairs, so that a join with few results still sees interrupts.
 const PAIRS_MAX: usize = 1 << 16;
+/// The outer rows that are read ahead for a key filter, at most.
+const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
 
 pub(in crate::exec) struct State {
-    outer: SelectStream,
-    /// Built when the first outer row needs it.
+    pub(super) outer: SelectStream,
+    /// Without a key filter, it is built when the first outer row needs it.
     table: Option<RowTable>,
     /// For right and full joins: whether each inner row has had a match.
     matched: Vec<bool>,
@@ -46,6 +52,15 @@ impl State {
         demand: usize,
     ) -> Pulled {
         let keeps_inner = matches!(plan.join_type, JoinType::Right | JoinType::Full);
+        if let (None, Some(side)) = (&self.table, plan.filtered) {
+            self.table = match side {
+                JoinSide::Outer => Box::pin(self.filter_outer(plan, frame, reader)).await?,
+                JoinSide::Inner => Box::pin(self.filter_inner(plan, frame, reader)).await?,
+            };
+            if self.table.is_none() {
+                return Ok(None);
+            }
+        }
         if self.unmatched.is_none() && self.current.is_none() && self.pending.len() == 0 {
             match self.outer.pull(&plan.outer, frame, reader, demand).await? {
                 Some(rows) => self.pending = rows.into_iter(),
@@ -67,6 +82,55 @@ impl State {
             crate::cancel::yield_now().await;
         }
         Ok((!is_done).then_some(output.rows))
+    }
+
+    /// Builds the hash table, and filters the outer side by its keys. `None` if the join has no rows.
+    async fn filter_outer(
+        &mut self,
+        plan: &HashJoin,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<Option<RowTable>, Error> {
+        let table = RowTable::new(read_all(&plan.inner, frame, reader).await?, &plan.inner_keys, &frame.scope())?;
+        for (number, key) in plan.outer_keys.iter().enumerate() {
+            if let Some((place, filter)) = column_of(key).and_then(|at| Some((at, KeyFilter::new(table.key(number))?)))
+            {
+                self.outer.add_key_filter(&plan.outer, frame, place, &filter)?;
+            }
+        }
+        Ok((!table.rows.is_empty()).then_some(table))
+    }
+
+    /// Reads the outer rows ahead, and builds the hash table. If they all fit in memory, it gets only the inner rows
+    /// with their keys. `None` if the join has no rows.
+    async fn filter_inner(
+        &mut self,
+        plan: &HashJoin,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<Option<RowTable>, Error> {
+        let (mut rows, mut held, mut is_complete) = (Vec::new(), 0, false);
+        while !is_complete && held <= frame.work_memory.min(READ_AHEAD_BYTES_MAX) {
+            let batch = self.outer.pull(&plan.outer, frame, reader, usize::MAX).await?;
+            is_complete = batch.is_none();
+            held += batch.as_deref().map_or(0, memory);
+            rows.extend(batch.into_iter().flatten());
+            quorate_budget::check()?;
+        }
+        if rows.is_empty() {
+            return Ok(None);
+        }
+        let mut inner = SelectStream::start(&plan.inner, frame, None)?;
+        for (outer_key, inner_key) in plan.outer_keys.iter().zip(&plan.inner_keys).filter(|_| is_complete) {
+            if let (Some(from), Some(to)) = (column_of(outer_key), column_of(inner_key))
+                && let Some(filter) = KeyFilter::new(rows.iter().map(|row| &row[from]))
+            {
+                inner.add_key_filter(&plan.inner, frame, to, &filter)?;
+            }
+        }
+        self.pending = rows.into_iter();
+        let inner = read_rest(inner, &plan.inner, frame, reader).await?;
+        RowTable::new(inner, &plan.inner_keys, &frame.scope()).map(Some)
     }
 
     /// Joins the pending rows, and returns whether it stopped before their end.

@@ -10,7 +10,7 @@ use crate::plan::operator::{JoinType, NestedLoop};
 use crate::value::{Row, Value};
 
 pub(in crate::exec) struct State {
-    outer: SelectStream,
+    pub(super) outer: SelectStream,
     size: BatchSize,
     /// The outer rows of the current batch, each with the place of its run.
     batch: VecDeque<(Row, usize)>,

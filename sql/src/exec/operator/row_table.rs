@@ -53,6 +53,11 @@ impl RowTable {
         Ok(RowTable { rows, keys, first, next, hasher })
     }
 
+    /// The values of one part of the key, for all rows.
+    pub(super) fn key(&self, number: usize) -> impl Iterator<Item = &Value> {
+        self.keys.iter().skip(number).step_by((self.keys.len() / self.rows.len().max(1)).max(1))
+    }
+
     /// The first row that has `key`.
     pub(super) fn find(&self, key: &[Value]) -> Option<usize> {
         self.matching(self.first.get(&self.hasher.hash_one(key)).copied(), key)

@@ -4,9 +4,10 @@ use super::deeper;
 use super::describe::{Described, Describer, Field, detached, name_at, own_columns};
 use super::node::PlanNode;
 use crate::plan::expression::Expr;
+use crate::plan::join_filter::{column_of, reaches_scan};
 use crate::plan::level::WindowCall;
 use crate::plan::operator::{
-    Computed, Correlated, Fallback, HashJoin, JoinType, Materialize, NestedLoop, Operator, Segments, Subplan,
+    Computed, Correlated, Fallback, HashJoin, JoinSide, JoinType, Materialize, NestedLoop, Operator, Segments, Subplan,
     SubplanKind,
 };
 use crate::plan::relational::{Node, SetKind};
@@ -161,6 +162,14 @@ impl Describer<'_> {
         self.hash_condition(&mut node, (&plan.outer_keys, &outer_row), (&plan.inner_keys, &inner_row));
         if let Some(condition) = &plan.condition {
             node.detail("Join Filter", self.show(condition, &[&outer_row[..], &inner_row].concat()));
+        }
+        if let Some(side) = plan.filtered {
+            let (input, keys, row) = match side {
+                JoinSide::Outer => (&plan.outer, &plan.outer_keys, &outer_row),
+                JoinSide::Inner => (&plan.inner, &plan.inner_keys, &inner_row),
+            };
+            let keys = keys.iter().filter(|key| column_of(key).is_some_and(|place| reaches_scan(input, place)));
+            node.detail("Key Filter", keys.map(|key| self.show(key, row)).collect::<Vec<_>>().join(", "));
         }
         (node, joined(outer_row, inner_row, plan.join_type))
     }

@@ -7,9 +7,10 @@
 use super::Optimizer;
 use super::logical::{Columns, Id, Rel};
 use crate::functions::{BinaryOp, resolve_binary};
-use crate::plan::access::alike;
+use crate::plan::access::{alike, conjuncts};
 use crate::plan::expression::Expr;
 use crate::plan::operator::JoinType;
+use crate::plan::select::conjunction;
 use crate::types::Type;
 
 /// A set of relations, by their places in the graph.
@@ -76,6 +77,11 @@ impl Optimizer<'_, '_> {
             if relations.is_power_of_two() && graph.relations[place].join_type == JoinType::Inner {
                 local[place].push(expr);
             } else {
+                for (place, relation) in graph.relations.iter().enumerate() {
+                    if relations & (1 << place) != 0 && relation.join_type == JoinType::Inner {
+                        local[place].extend(self.implied_by_or(&expr, &relation.columns));
+                    }
+                }
                 graph.conditions.push(Condition { expr, relations, class, for_distinct: None });
             }
         }
@@ -95,6 +101,18 @@ impl Optimizer<'_, '_> {
             }
         }
         graph
+    }
+
+    /// A condition on `columns` alone that follows from an OR: `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` implies
+    /// `a.x = 1 OR a.x = 3`. It takes only parts that cannot fail, because it meets rows that the OR would not.
+    fn implied_by_or(&self, condition: &Expr, columns: &Columns) -> Option<Expr> {
+        let Expr::Or(branches) = condition else { return None };
+        let is_local = |part: &Expr| {
+            let used = self.uses([part]);
+            !used.is_empty() && used.is_subset(columns) && part.is_leakproof() && !self.has_subquery(part)
+        };
+        let local = |branch: &Expr| conjunction(conjuncts(Some(branch.clone())).into_iter().filter(is_local).collect());
+        branches.iter().map(local).collect::<Option<_>>().map(Expr::Or)
     }
 
     /// Adds the relations of `rel`, at most `room`, and collects the conditions of its inner joins and filters.

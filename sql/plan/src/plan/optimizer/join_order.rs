@@ -8,16 +8,18 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use super::Optimizer;
-use super::join_graph::{JoinGraph, Mask};
+use super::join_graph::{JoinGraph, Mask, Relation};
 use super::logical::{Columns, Rel};
 use super::physical::{HASH_BUILD, HASH_PROBE, Physical, ROW};
 use super::search::Need;
 use super::subplans::RUN;
 use crate::error::Error;
+use crate::plan::choice::SHIPPED_ROW;
 use crate::plan::estimate::Estimate;
 use crate::plan::expression::Expr;
-use crate::plan::operator::{HashJoin, JoinType, NestedLoop, Operator};
-use crate::plan::select::conjunction;
+use crate::plan::join_filter::{column_of, reaches_scan};
+use crate::plan::operator::{HashJoin, JoinSide, JoinType, NestedLoop, Operator};
+use crate::plan::select::{SelectPlan, Source, conjunction};
 
 /// The number of first relations to try: those with the fewest rows.
 const STARTS_MAX: usize = 8;
@@ -25,6 +27,8 @@ const STARTS_MAX: usize = 8;
 const GOAL_SLACK: f64 = 3.0;
 /// The cost that each row of an intermediate result is expected to cause in later joins.
 const LATER_COST: f64 = 5.0;
+/// The most rows whose keys are expected to fit in a key filter.
+const FILTER_KEYS_MAX: f64 = 500_000.0;
 
 /// A relation that is filtered by its join condition, with the columns of the outer row as arguments.
 struct Lookup {
@@ -39,6 +43,8 @@ enum Method {
     Hash {
         plan: Rc<Physical>,
         swapped: bool,
+        /// The estimate of the new relation, if the keys of the rows joined so far filter its scan.
+        filtered: Option<Estimate>,
     },
 }
 
@@ -301,15 +307,34 @@ impl Optimizer<'_, '_> {
                     total: probe.total + built + probe.rows * HASH_PROBE + pairs * ROW,
                 }
             };
-            options.push((cost(outer, inner), Method::Hash { plan: plan.clone(), swapped: false }));
+            let is_filterable = outer.rows <= FILTER_KEYS_MAX && self.takes_key_filter(&plan, &conditions, relation);
+            let passing = (outer_rows * matches).min(inner.rows);
+            let total = (inner.total - (inner.rows - passing) * SHIPPED_ROW).max(inner.startup);
+            let filtered = is_filterable.then_some(Estimate { rows: passing, total, ..inner });
+            // These joins cannot swap their sides, so they read their outer rows ahead to filter the inner side.
+            let reads_ahead = matches!(relation.join_type, JoinType::Semi | JoinType::Anti)
+                && need.goal.is_none()
+                && outer.rows < inner.rows;
+            let own = filtered.filter(|_| reads_ahead);
+            let method = |swapped, filtered| Method::Hash { plan: plan.clone(), swapped, filtered };
+            options.push((cost(outer, own.unwrap_or(inner)), method(false, own)));
             if need.order.is_empty() && matches!(relation.join_type, JoinType::Inner | JoinType::Left) {
-                options.push((cost(inner, outer), Method::Hash { plan, swapped: true }));
+                options.push((cost(filtered.unwrap_or(inner), outer), method(true, filtered)));
             }
         }
         let cost = |estimate: &Estimate| estimate.cost_of(Some(estimate.rows.max(f64::MIN_POSITIVE) * fraction));
         let best = options.into_iter().min_by(|a, b| cost(&a.0).total_cmp(&cost(&b.0)));
         let (estimate, method) = best.ok_or_else(|| Error::internal("a join has no method"))?;
         Ok(Step { relation: place, method, on, after, estimate })
+    }
+
+    /// Whether the plan of a relation is a long scan that one of the join's keys can filter.
+    fn takes_key_filter(&self, plan: &Physical, conditions: &[Expr], relation: &Relation) -> bool {
+        let keys = conditions.iter().filter_map(|condition| self.hash_key(condition, &relation.columns));
+        let mut places = keys.filter_map(|(own, _)| plan.place(column_of(own)?));
+        matches!(plan.plan.source, Source::Table(_))
+            && plan.plan.streams()
+            && places.any(|place| reaches_scan(&plan.plan, place))
     }
 
     fn build(&mut self, start: Start, steps: Vec<Step>, graph: &JoinGraph, need: &Need<'_>) -> Result<Physical, Error> {
@@ -319,12 +344,19 @@ impl Optimizer<'_, '_> {
             let (join_type, on) = (graph.relations[relation].join_type, graph.on(relation, &on));
             let joined = match method {
                 Method::NestedLoop(lookup) => self.nested_loop(outer, &lookup, join_type, estimate),
-                Method::Hash { plan, swapped: false } => {
-                    self.hash_join(outer, Physical::clone(&plan), join_type, &on, estimate)
-                }
-                Method::Hash { plan, swapped: true } => {
-                    let join_type = if join_type == JoinType::Left { JoinType::Right } else { join_type };
-                    self.hash_join(Physical::clone(&plan), outer, join_type, &on, estimate)
+                Method::Hash { plan, swapped, filtered } => {
+                    let mut plan = Physical::clone(&plan);
+                    if let Some(filtered) = filtered {
+                        // The cost of the source decides whether a filter is sent, so it stays.
+                        (plan.plan.estimates.source.rows, plan.plan.estimates.result) = (filtered.rows, filtered);
+                    }
+                    if swapped {
+                        let join_type = if join_type == JoinType::Left { JoinType::Right } else { join_type };
+                        self.hash_join((plan, outer), join_type, &on, estimate, JoinSide::Outer)
+                    } else {
+                        let side = if filtered.is_some() { JoinSide::Inner } else { JoinSide::Outer };
+                        self.hash_join((outer, plan), join_type, &on, estimate, side)
+                    }
                 }
             };
             outer = self.add_conditions(joined, &graph.exprs(&after), need)?;
@@ -342,13 +374,14 @@ impl Optimizer<'_, '_> {
         Physical { held, ..self.over(outer, added, estimate, join) }
     }
 
+    /// The scan of `side` is filtered by the keys of the other side, where that is possible.
     fn hash_join(
         &mut self,
-        outer: Physical,
-        inner: Physical,
+        (outer, inner): (Physical, Physical),
         join_type: JoinType,
         on: &[Expr],
         estimate: Estimate,
+        side: JoinSide,
     ) -> Physical {
         let inner_columns = inner.layout.iter().copied().collect();
         let both = [&outer.layout[..], &inner.layout].concat();
@@ -362,10 +395,24 @@ impl Optimizer<'_, '_> {
                 None => rest.push(self.bind(condition, &both)),
             }
         }
+        let reaches =
+            |plan: &SelectPlan, keys: &[Expr]| keys.iter().filter_map(column_of).any(|at| reaches_scan(plan, at));
+        let is_filtered = match (side, join_type) {
+            (JoinSide::Outer, JoinType::Inner | JoinType::Semi | JoinType::Right) => {
+                reaches(&outer.plan, &outer_keys) && !inner.plan.is_volatile()
+            }
+            (JoinSide::Inner, JoinType::Semi | JoinType::Anti) => {
+                reaches(&inner.plan, &inner_keys) && !outer.plan.is_volatile()
+            }
+            _ => false,
+        };
+        let filtered = is_filtered.then_some(side);
         let held = outer.held + inner.held + self.bytes(&inner);
         let added = if matches!(join_type, JoinType::Semi | JoinType::Anti) { Vec::new() } else { inner.layout };
         let (inner, condition) = (inner.plan, conjunction(rest));
-        let join = |outer| Operator::HashJoin(HashJoin { outer, inner, outer_keys, inner_keys, condition, join_type });
+        let join = |outer| {
+            Operator::HashJoin(HashJoin { outer, inner, outer_keys, inner_keys, condition, join_type, filtered })
+        };
         Physical { held, ..self.over(outer, added, estimate, join) }
     }
 
@@ -396,7 +443,7 @@ impl Optimizer<'_, '_> {
         let built = build.total + build.rows * HASH_BUILD;
         let total = probe.total + built + probe.rows * HASH_PROBE;
         let estimate = Estimate { rows: probe.rows.max(build.rows), startup: probe.startup + built, total };
-        Ok(self.hash_join(outer, inner, JoinType::Full, &on, estimate))
+        Ok(self.hash_join((outer, inner), JoinType::Full, &on, estimate, JoinSide::Outer))
     }
 }
 

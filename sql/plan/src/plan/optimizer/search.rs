@@ -25,6 +25,10 @@ const ITERATIONS: f64 = 10.0;
 const WORK_TABLE_ROWS: f64 = 10.0;
 const ELEMENTS: f64 = 10.0;
 const ROWS_PER_GROUP: f64 = 5.0;
+/// From this many groups on, grouping in the order of a key is faster than one hash table, and needs no memory.
+const MANY_GROUPS: f64 = 30_000.0;
+/// Reading in that order may cost this many times as much.
+const ORDERED_COST_MAX: f64 = 2.5;
 
 /// A sort key over column ids.
 #[derive(Clone)]
@@ -352,7 +356,36 @@ impl Optimizer<'_, '_> {
         let all = self.plan_unordered(input, &whole)?;
         let extremes = self.plan_extremes(input, &grouping, &whole)?;
         let best = extremes.filter(|extremes| extremes.estimate().total <= all.estimate().total).unwrap_or(all);
-        Ok(Some(self.add_grouping(best, &grouping)))
+        let input_cost = best.estimate().total;
+        let hashed = self.add_grouping(best, &grouping);
+        if hashed.estimate().rows < MANY_GROUPS {
+            return Ok(Some(hashed));
+        }
+        Ok(Some(self.plan_ordered_group(input, &grouping, &whole, input_cost * ORDERED_COST_MAX)?.unwrap_or(hashed)))
+    }
+
+    /// Groups `input` in chunks, if it can be read for at most `cost_max` in the order of a key with many values.
+    fn plan_ordered_group(
+        &mut self,
+        input: &Rel,
+        grouping: &LogicalGrouping,
+        whole: &Need<'_>,
+        cost_max: f64,
+    ) -> Planned {
+        if grouping.sets.is_some() || !self.explores() || self.rel_is_volatile(input) {
+            return Ok(None);
+        }
+        for (_, key) in &grouping.keys {
+            if !matches!(key, Expr::Column(id) if self.columns[*id].distribution.distinct_values() >= MANY_GROUPS) {
+                continue;
+            }
+            let order = &[OrderKey { expr: key.clone(), descending: false, nulls_first: false }];
+            let sorted = self.plan(input, &Need { order, ..whole.clone() })?;
+            if let Some(sorted) = sorted.filter(|sorted| sorted.estimate().total <= cost_max) {
+                return Ok(Some(self.in_segments(sorted, order, |this, chunk| this.add_grouping(chunk, grouping))));
+            }
+        }
+        Ok(None)
     }
 
     /// If all aggregates are min or max: the rows of `input` that hold their results, each read first in its order.
