@@ -240,17 +240,20 @@ mod tests {
         let before = std::time::Instant::now();
         log.flush();
         assert!(before.elapsed() >= LAST_LINES_MAX, "nothing was read");
-        let read = read_until(&reader, "could not be written\n");
-        let told =
-            read.lines().find_map(|line| line.strip_prefix("quorate: ")?.split(' ').next()?.parse::<usize>().ok());
-        let came = read.lines().filter(|read| **read == line).count();
-        // What waited behind the first notice comes after it.
+        // Each buffer is followed by its own notice, and their number depends on when the writer thread started.
+        let (mut written, mut lost) = (0, 0);
+        while written + lost < all {
+            for read in read_until(&reader, "\n").lines() {
+                match read.strip_prefix("quorate: ").and_then(|notice| notice.split(' ').next()) {
+                    Some(number) => lost += number.parse::<usize>().expect("a number"),
+                    None => written += usize::from(read == line),
+                }
+            }
+        }
+        assert_eq!(written + lost, all);
+        assert!(lost > 0, "the buffer is bounded");
         log.say("again");
-        let rest = read_until(&reader, "again\n");
-        let later = rest.lines().filter(|read| **read == line).count();
-        let told_later =
-            rest.lines().filter_map(|line| line.strip_prefix("quorate: ")?.split(' ').next()?.parse::<usize>().ok());
-        assert_eq!(came + later + told.expect("a number") + told_later.sum::<usize>(), all);
+        assert_eq!(read_until(&reader, "\n"), "again\n");
     }
 
     /// A disk with room for so many bytes.
