@@ -300,14 +300,17 @@ pub const KEYS: &[Key] = &[
         name: "memory_limit",
         flag: "memory-limit",
         value: "BYTES",
-        default: Some("512MiB"),
+        default: None,
         help: "Memory budget of the instance; sessions cannot allocate beyond it\n\
-               At least 128MiB. Allow the process twice this value plus 256MiB. An eighth is the block cache of all\n\
-               elements, and up to 4% caches rows read by key. Each element has write buffers of a quarter of the\n\
-               block cache (8 to 64 MiB), or three times that while its disk lags. A sixth is shared by joins,\n\
-               aggregations and sorts that need more than 16 MiB per statement. Beyond that they spill to\n\
-               scratch/queries in the data directory, or fail with SQLSTATE 53200 if they cannot spill.",
-        set: |draft, value| value.bytes().map(|bytes| draft.memory_limit = bytes),
+               Default: a quarter of the memory of the machine or cgroup, divided by the number of instances on the\n\
+               host, and at least 512MiB. A configured value must be at least 128MiB. Allow the process twice the\n\
+               limit plus 256MiB. The block cache of all elements is an eighth of the first 512 MiB and a third of\n\
+               the rest. A further quarter of that size caches rows read by key. Each element has write buffers of\n\
+               1/32 of the limit (8 to 64 MiB), or three times that while its disk lags. A join, aggregation or\n\
+               sort has working memory of 1/32 of the limit, and at least 16 MiB. Larger ones share a sixth of the\n\
+               limit. Beyond that they spill to scratch/queries in the data directory, or fail with SQLSTATE 53200\n\
+               if they cannot spill.",
+        set: |draft, value| value.bytes().map(|bytes| draft.memory_limit = Some(bytes)),
     },
     Key {
         name: "transaction_memory",
@@ -315,9 +318,9 @@ pub const KEYS: &[Key] = &[
         value: "BYTES",
         default: Some("64MiB"),
         help: "Maximum size of the writes that one transaction buffers in memory\n\
-               From 1MiB to half of memory_limit. Only writes after a savepoint reach this limit; other writes are\n\
-               streamed to their replica set once they exceed 4 MiB for that set. While writes are being sent, the\n\
-               transaction can hold twice this amount.",
+               From 1MiB to half of memory_limit, or to 256MiB if that is not set. Only writes after a savepoint\n\
+               reach this limit; other writes are streamed to their replica set once they exceed 4 MiB for that set.\n\
+               While writes are being sent, the transaction can hold twice this amount.",
         set: |draft, value| value.bytes().map(|bytes| draft.transaction_memory = bytes),
     },
     Key {

@@ -27,6 +27,12 @@ use value::Value;
 /// Smallest [`Config::memory_limit`], in bytes: less does not hold the caches of an idle instance.
 pub const MEMORY_LIMIT_MIN: u64 = 128 << 20;
 
+/// Smallest default of [`Config::memory_limit`], in bytes, however small the machine is.
+pub const MEMORY_LIMIT_DEFAULT_MIN: u64 = 512 << 20;
+
+/// The environment variable in which a demo or supervisor tells its instances how many of them share the machine.
+pub const INSTANCES_VARIABLE: &str = "QUORATE_INSTANCES_ON_HOST";
+
 /// Keys whose rules depend on another key. If that one is unreadable, their errors are suppressed.
 const DEPENDS: &[(&str, &str)] = &[
     ("sql_listen", "certificates"),
@@ -128,8 +134,9 @@ pub struct Config {
     pub old_copy: bool,
     /// 1: a commit is on the disks of a majority before it is acknowledged.
     pub durability: u32,
-    /// Bytes of memory beyond which sessions get no more. Caches and large queries are sized by it.
-    pub memory_limit: u64,
+    /// Bytes of memory beyond which sessions get no more. Caches and large queries are sized by it. `None` lets the
+    /// instance derive it from its machine.
+    pub memory_limit: Option<u64>,
     /// The most bytes of writes that one transaction buffers.
     pub transaction_memory: u64,
     /// The maximum number of concurrent sessions.
@@ -409,11 +416,18 @@ impl Config {
                 self.durability
             ),
         );
-        rule("memory_limit", self.memory_limit >= MEMORY_LIMIT_MIN, "must be at least 128MiB".to_owned());
+        // A configuration is valid on every machine or on none, so the smallest default counts.
+        let memory_limit = self.memory_limit.unwrap_or(MEMORY_LIMIT_DEFAULT_MIN);
+        rule("memory_limit", memory_limit >= MEMORY_LIMIT_MIN, "must be at least 128MiB".to_owned());
         rule(
             "transaction_memory",
-            (1 << 20..=self.memory_limit / 2).contains(&self.transaction_memory),
-            "must be at least 1MiB and at most half of memory_limit".to_owned(),
+            (1 << 20..=memory_limit / 2).contains(&self.transaction_memory),
+            match self.memory_limit {
+                Some(_) => "must be at least 1MiB and at most half of memory_limit".to_owned(),
+                None => {
+                    "must be at least 1MiB and at most 256MiB; for more, set memory_limit to twice as much".to_owned()
+                }
+            },
         );
         rule("max_connections", (1..=10_000).contains(&self.max_connections), "must be from 1 to 10000".to_owned());
         rule("data_space_group", self.data_space_group != Some(0), "groups are numbered from 1".to_owned());
@@ -470,7 +484,7 @@ pub struct Draft {
     moved: bool,
     old_copy: bool,
     durability: u32,
-    memory_limit: u64,
+    memory_limit: Option<u64>,
     transaction_memory: u64,
     max_connections: usize,
     read_lease: bool,

@@ -33,9 +33,16 @@ fn little_is_needed() {
     assert_eq!(config.sql_address.to_string(), "127.0.0.1:7500");
     assert_eq!(config.peer_address.to_string(), "127.0.0.1:7510");
     assert_eq!(config.management_peers, std::slice::from_ref(&config.peer_address));
-    assert_eq!((config.memory_limit, config.max_connections, config.durability), (512 << 20, 200, 1));
+    assert_eq!((config.memory_limit, config.max_connections, config.durability), (None, 200, 1));
     assert_eq!(config.replica_set_timeout, Duration::from_secs(5));
     assert_eq!((config.read_lease, config.without_tls, config.data_space_group), (false, false, None));
+}
+
+#[test]
+fn a_large_transaction_memory_needs_a_configured_memory_limit() {
+    let large = format!("{MINIMAL}transaction_memory = '257MiB'\n");
+    assert!(complaints(&large)[0].ends_with("set memory_limit to twice as much"));
+    assert!(read(&format!("{large}memory_limit = '1GiB'")).is_ok());
 }
 
 #[test]
@@ -100,7 +107,7 @@ fn every_key_can_be_given() {
     let config = read(text).expect("allowed");
     assert_eq!(config.grid.as_deref(), Some("grid1"));
     assert_eq!(config.peer_listen.to_string(), "[::1]:1002");
-    assert_eq!((config.memory_limit, config.transaction_memory), (256 << 20, 2 << 20));
+    assert_eq!((config.memory_limit, config.transaction_memory), (Some(256 << 20), 2 << 20));
     assert_eq!((config.heartbeat, config.log_retention_time), (Duration::from_millis(50), Duration::from_secs(600)));
     assert!(!config.without_passwords && config.read_lease && !config.leaders_follow_load && config.single_host);
 }

@@ -44,6 +44,10 @@ pub struct DemoArgs {
     /// Number of replica sets over which rows are spread [default: the number of instances]
     #[arg(long, value_name = "N")]
     pub replica_sets: Option<u32>,
+    /// Memory budget of each instance for this run, such as 1GiB [default: a quarter of the machine's memory for all
+    /// instances together, and at least 512MiB each]
+    #[arg(long, value_name = "BYTES")]
+    pub memory_limit: Option<String>,
     /// Enable lease-based reads for this run. Faster, but assumes that clocks run at nearly the same rate
     #[arg(long)]
     pub read_lease: bool,

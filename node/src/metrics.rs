@@ -44,7 +44,7 @@ metrics! {
         MEMORY: gauge quorate_memory_bytes()
             "Memory that counts against memory_limit, in bytes.";
         MEMORY_LIMIT: gauge quorate_memory_limit_bytes()
-            "The configured memory_limit, in bytes.";
+            "The configured or default memory_limit, in bytes.";
         RESIDENT_MEMORY: gauge process_resident_memory_bytes()
             "Resident memory of the process, in bytes.";
         CPU: counter process_cpu_seconds_total()

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::sys::signal::Signal;
-use quorate_config::{Config, PeerTls};
+use quorate_config::{Config, INSTANCES_VARIABLE, PeerTls};
 use quorate_files::about;
 use quorate_proto::supervisor::{Change, Supervised};
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,8 @@ struct SavedState {
 /// A supervised instance.
 pub(super) struct SupervisedInstance {
     program: PathBuf,
+    /// How many instances share the machine's memory, this one included.
+    on_host: usize,
     file: PathBuf,
     config: Config,
     /// The address at which the running process is probed.
@@ -95,6 +97,7 @@ pub(super) struct SupervisedInstance {
 impl SupervisedInstance {
     pub(super) async fn new(
         program: PathBuf,
+        on_host: usize,
         file: PathBuf,
         config: Config,
         state: &Path,
@@ -111,6 +114,7 @@ impl SupervisedInstance {
         Ok((
             SupervisedInstance {
                 program,
+                on_host,
                 file,
                 config,
                 probed_at,
@@ -315,6 +319,7 @@ impl SupervisedInstance {
             .arg("start")
             .arg("--config")
             .arg(&self.file)
+            .env(INSTANCES_VARIABLE, self.on_host.to_string())
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .process_group(0);

@@ -128,8 +128,9 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
 
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let (mut instances, mut handles, stop) = (Vec::new(), Vec::new(), CancellationToken::new());
+    let on_host = configs.len();
     for (config, file) in configs {
-        let (supervised, handle) = SupervisedInstance::new(program.clone(), file, config, &args.state).await?;
+        let (supervised, handle) = SupervisedInstance::new(program.clone(), on_host, file, config, &args.state).await?;
         instances.push(supervised);
         handles.push(handle);
     }

@@ -226,6 +226,8 @@ impl Grid {
         if options.program.is_none() {
             extra.entry("leaders_follow_load").or_insert(false.into());
         }
+        // Tests of memory and spilling must not depend on the size of the machine.
+        extra.entry("memory_limit").or_insert("512MiB".into());
         if options.dedicated && managers.contains(&number) {
             extra.insert("roles".to_owned(), vec!["management"].into());
         }

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::layout::{Instance, Layout};
+use crate::config::INSTANCES_VARIABLE;
 
 /// Restarts of one instance within [`RESTART_WINDOW`] before it is given up.
 const RESTARTS_MAX: usize = 5;
@@ -124,6 +125,7 @@ fn spawn(program: &Path, instance: &Instance) -> anyhow::Result<Child> {
         .arg("--config")
         .arg(&instance.config)
         .arg("--exit-with-parent")
+        .env(INSTANCES_VARIABLE, instance.on_host.to_string())
         .stdin(Stdio::piped())
         .stdout(log.try_clone().context("share the log")?)
         .stderr(log)
@@ -217,6 +219,7 @@ mod tests {
             peer_port: 0,
             config: folder.join("quorate.toml"),
             log: folder.join("instance.log"),
+            on_host: 1,
         }
     }
 

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config_file::InstanceConfig;
 use super::{DATABASE, DemoArgs};
+use crate::config::Config;
 
 /// Version of `demo.toml`.
 const FORMAT: u32 = 1;
@@ -46,6 +47,8 @@ pub struct Instance {
     pub config: PathBuf,
     /// Its log.
     pub log: PathBuf,
+    /// How many instances share the machine's memory, this one included.
+    pub on_host: u16,
 }
 
 impl Instance {
@@ -84,6 +87,7 @@ pub struct Layout {
     /// By instance, where its port for HTTP was free: a demo does without.
     consoles: Vec<(u16, String)>,
     read_lease: bool,
+    memory_limit: Option<String>,
     _lock: File,
 }
 
@@ -125,7 +129,14 @@ impl Layout {
             TcpListener::bind(&address).ok().map(|_| (number, address))
         };
         let consoles = (1..=record.instances).filter_map(console).collect();
-        let layout = Layout { folder, record, consoles, read_lease: args.read_lease, _lock: lock };
+        let layout = Layout {
+            folder,
+            record,
+            consoles,
+            read_lease: args.read_lease,
+            memory_limit: args.memory_limit.clone(),
+            _lock: lock,
+        };
         layout.check_ports()?;
         layout.record.write(&layout.folder)?;
         Ok(layout)
@@ -202,6 +213,7 @@ impl Layout {
             peer_port: sql_port + PEER_PORT_OFFSET,
             config: folder.join("quorate.toml"),
             log: folder.join("instance.log"),
+            on_host: self.record.instances,
             name,
         }
     }
@@ -246,6 +258,7 @@ impl Layout {
                 .filter(|(of, _)| *of == instance.number)
                 .map(|(_, at)| ("http_listen".to_owned(), at.as_str().into()))
                 .chain(self.read_lease.then(|| ("read_lease".to_owned(), true.into())))
+                .chain(self.memory_limit.as_deref().map(|limit| ("memory_limit".to_owned(), limit.into())))
                 .collect(),
         };
         std::fs::write(&instance.config, config.to_toml()).map_err(about("write", &instance.config))
@@ -271,6 +284,13 @@ impl Record {
             instances <= INSTANCES_MAX,
             "--instances {instances}: the demo runs at most {INSTANCES_MAX} on one machine"
         );
+        if let Some(limit) = &args.memory_limit {
+            let (_, wrong) =
+                Config::read(&toml::Table::from_iter([("memory_limit".to_owned(), limit.as_str().into())]));
+            if let Some((_, problem)) = wrong.iter().find(|(key, _)| key == "memory_limit") {
+                bail!("--memory-limit: {problem}");
+            }
+        }
         let replica_sets = args.replica_sets.unwrap_or(instances.into());
         ensure!(replica_sets != 0, "--replica-sets 0: a database needs at least one replica set");
         let base_port = args.base_port.unwrap_or(DEFAULT_SQL_PORT);
@@ -379,6 +399,7 @@ mod tests {
             base_port: Some(base_port),
             instances: None,
             replica_sets: None,
+            memory_limit: None,
             read_lease: false,
             no_shell: true,
         }
@@ -393,6 +414,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         assert!(refused(&DemoArgs { instances: Some(2), ..args(folder.path()) }).contains("not a majority"));
         assert!(refused(&DemoArgs { instances: Some(4), ..args(folder.path()) }).contains("data space groups"));
+        for (limit, problem) in [("1MiB", "at least 128MiB"), ("much", "not a number of bytes")] {
+            assert!(refused(&DemoArgs { memory_limit: Some(limit.into()), ..args(folder.path()) }).contains(problem));
+        }
         assert!(!folder.path().join("demo.lock").exists(), "nothing is made for a refused demo");
     }
 

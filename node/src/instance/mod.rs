@@ -23,6 +23,7 @@ mod http;
 mod inquiry;
 mod joining;
 pub(crate) mod listener;
+mod memory;
 mod metrics;
 mod old_copy;
 mod panics;
@@ -68,6 +69,7 @@ use databases::KnownDatabases;
 use descriptors::Descriptors;
 use directory::{DataDirectory, Identity, Membership};
 use distributor::Distributor;
+use memory::MemoryLimit;
 use port::OperatorPort;
 
 // Whoever raises one of them has to look at the others.
@@ -87,14 +89,6 @@ const RUNTIME_ENDS_MAX: Duration = Duration::from_secs(5);
 fn consensus_threads() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| cores.get() / 2).clamp(1, 8)
 }
-
-/// Share of `memory_limit` that the stores' block cache takes.
-const CACHE_SHARE: u64 = 8;
-/// Share of `memory_limit` that joins, groupings and sorts of all queries take together.
-const QUERY_SHARE: u64 = 6;
-/// Share of the block cache that the write buffers of each element take beside it, and their least and greatest size.
-const WRITE_BUFFER_SHARE: usize = 4;
-const WRITE_BUFFER: (usize, usize) = (8 << 20, 64 << 20);
 
 /// What runs once the instance belongs to a grid.
 pub(crate) struct Running {
@@ -177,7 +171,9 @@ async fn run_in(
         .enable_all()
         .build()
         .context("start the runtime of long queries")?;
-    quorate_budget::set_limit(usize::try_from(config.memory_limit).unwrap_or(usize::MAX));
+    let memory = MemoryLimit::of(&config);
+    tracing::info!("{memory}");
+    quorate_budget::set_limit(memory.total());
     let instance = Instance {
         spec: description::spec(&config, &identity),
         disk: Arc::new(Disk::new(config.data.clone(), config.disk_reserve, config.spill_limit)),
@@ -185,6 +181,7 @@ async fn run_in(
         credentials,
         directory,
         descriptors,
+        memory,
         consensus: consensus.handle().clone(),
         background: background.handle().clone(),
         peers: Peers::with_starts(
@@ -231,6 +228,7 @@ struct Instance {
     directory: Arc<DataDirectory>,
     disk: Arc<Disk>,
     descriptors: Descriptors,
+    memory: MemoryLimit,
     consensus: tokio::runtime::Handle,
     background: tokio::runtime::Handle,
     peers: Peers,
@@ -274,12 +272,10 @@ impl Instance {
             credentials: self.credentials.clone(),
             without_tls: self.config.without_tls,
             without_passwords: self.config.without_passwords,
+            work_memory: self.memory.work_memory(),
             ..quorate_gateway::Config::default()
         };
-        let queries = quorate_query::Options {
-            memory: usize::try_from(self.config.memory_limit / QUERY_SHARE).context("memory_limit")?,
-            spill: Some(self.directory.spill()),
-        };
+        let queries = quorate_query::Options { memory: self.memory.queries(), spill: Some(self.directory.spill()) };
         let engine = Arc::new(quorate_query::Engine::new(&queries).context("prepare for queries")?);
         spill::update_limit(&self.disk, &engine);
         self.tasks.spawn(
@@ -565,7 +561,6 @@ impl Instance {
         incarnation: u32,
     ) -> anyhow::Result<Arc<Elements>> {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
-        let cache = usize::try_from(self.config.memory_limit / CACHE_SHARE).context("memory_limit")?;
         let room_to_compact = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
         let elements = Elements::new(quorate_data::ElementContext {
             directory: self.directory.clone(),
@@ -573,7 +568,7 @@ impl Instance {
             raft: raft.clone(),
             raft_runtime: self.consensus.clone(),
             clock: clock.clone(),
-            memory: StoreMemory::new(cache, (cache / WRITE_BUFFER_SHARE).clamp(WRITE_BUFFER.0, WRITE_BUFFER.1))
+            memory: StoreMemory::new(self.memory.block_cache(), self.memory.write_buffers())
                 .with_open_files(self.descriptors.store)
                 .with_room_to_compact(room_to_compact),
             transaction_settings: TransactionSettings {

@@ -100,6 +100,7 @@ def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) ->
     with tempfile.TemporaryDirectory(prefix="quorate-grid-") as folder:
         log = Path(folder, "demo.log")
         options = [f"--data={folder}/data", f"--base-port={base_port}", f"--instances={instances}"]
+        options.append("--memory-limit=512MiB")
         with service(
             [binary, "demo", "--no-shell", *options],
             log=log,

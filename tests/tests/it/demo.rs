@@ -92,11 +92,21 @@ fn gateways(base_port: u16) -> Gateways {
     Gateways { ports: (base_port..base_port + 3).collect(), database: "demo".to_owned() }
 }
 
+async fn await_log(folder: &Path, text: &str) {
+    eventually(text, Duration::from_secs(10), async || {
+        let log = std::fs::read_to_string(folder.join("instance1/instance.log"))?;
+        anyhow::ensure!(log.contains(text), "{log}");
+        Ok(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let base = base_port(&mut ports);
     let first = demo(folder.path(), &["--base-port", &base.to_string()]).await;
+    await_log(folder.path(), "MiB (the default for 3 instances that share the ").await;
     let mut session = gateways(base).session(1);
     assert_eq!(session.number("SELECT count(*) FROM customer").await.unwrap(), 8);
     session.batch("CREATE TABLE mine (id integer PRIMARY KEY); INSERT INTO mine VALUES (1), (2)").await.unwrap();
@@ -176,7 +186,8 @@ async fn one_instance_is_a_grid_and_two_are_refused() {
         .unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("majority"), "{output:?}");
-    let single = demo(folder.path(), &["--base-port", &base, "--instances", "1"]).await;
+    let single = demo(folder.path(), &["--base-port", &base, "--instances", "1", "--memory-limit", "200MiB"]).await;
+    await_log(folder.path(), "memory_limit is 200 MiB (configured); the block cache is 25 MiB").await;
     assert_eq!(gateways(base.parse().unwrap()).only(0).number("SELECT count(*) FROM purchase").await.unwrap(), 12);
     single.interrupt().await;
 }

@@ -2,7 +2,7 @@
 
 use quorate_tests::grid::{Grid, Options};
 
-/// What `memory_limit` is by default.
+/// The `memory_limit` of grids in tests.
 const LIMIT: u64 = 512 << 20;
 
 #[tokio::test(flavor = "multi_thread")]

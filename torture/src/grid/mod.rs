@@ -119,6 +119,7 @@ impl Grid {
                 peer_listen = (peer.to_string())
                 peer_address = (proxy.to_string())
                 management_peers = (of_managers(2))
+                memory_limit = "512MiB"
                 read_lease = (options.read_lease)
             };
             grid.network.add(number, proxy, peer).await?;
