@@ -93,6 +93,11 @@ fn say(text: &str) {
     let _ = writeln!(std::io::stdout(), "{}", printable::text(text));
 }
 
+/// A number with its noun, in the singular or the plural.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// Runs the command, and returns its exit code.
 pub async fn run(args: Args) -> u8 {
     let outcome = match endpoints(&args) {
@@ -149,7 +154,7 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
         say(&format!("Skipped: {label}"));
     }
 
-    say(&format!("Checking {} statements in a scratch database", plan.steps.len()));
+    say(&format!("Checking {} in a scratch database", counted(plan.steps.len() as u64, "statement")));
     let findings = check::run(&plan, &source, staging).await?;
     staging.discard().await?;
     say(&findings.to_string());

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::session::Session;
 use crate::source::Table;
-use crate::{Error, say};
+use crate::{Error, counted, say};
 
 /// Each batch is a transaction, so a conflict or failover repeats only one.
 const BATCH_BYTES: usize = 4 << 20;
@@ -58,8 +58,11 @@ pub(crate) async fn copy_and_verify(
     let mut reported = Instant::now();
     let mut report = |done: u64, action: &str, total: i64| {
         if reported.elapsed() >= PROGRESS_INTERVAL {
-            let total = if total > 0 { format!(" of about {total}") } else { String::new() };
-            say(&format!("{label}: {done}{total} rows {action}"));
+            let rows = match u64::try_from(total) {
+                Ok(total @ 1..) => format!("{done} of about {}", counted(total, "row")),
+                _ => counted(done, "row"),
+            };
+            say(&format!("{label}: {rows} {action}"));
             reported = Instant::now();
         }
     };
@@ -86,18 +89,26 @@ pub(crate) async fn copy_and_verify(
     }
     if found != expected {
         return Err(Error::Invalid(format!(
-            "the copy differs: the source has {} rows with checksum {:032x}, the target {} with {:032x}; compare the \
+            "the copy differs: the source has {} with checksum {:032x}, the target {} with {:032x}; compare the \
              text of its values, especially of generated columns, on both servers",
-            expected.rows, expected.checksum, found.rows, found.checksum
+            counted(expected.rows, "row"),
+            expected.checksum,
+            found.rows,
+            found.checksum
         )));
     }
-    say(&format!("{label}: {} rows, checksum {:016x} matches", found.rows, found.checksum >> 64));
+    say(&format!("{label}: {}, checksum {:016x} matches", counted(found.rows, "row"), found.checksum >> 64));
     Ok(found.rows)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_row_is_singular() {
+        assert_eq!([0, 1, 2].map(|rows| counted(rows, "row")), ["0 rows", "1 row", "2 rows"]);
+    }
 
     #[test]
     fn a_digest_ignores_order_but_not_duplicates() {

@@ -28,6 +28,15 @@ pub(crate) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
+/// The next step for a user whose source or target cannot be reached.
+fn remedy(side: &str) -> &'static str {
+    if side == crate::source::SIDE {
+        "check the host and port in --from, and that PostgreSQL is running and listens there"
+    } else {
+        "start the grid (for example with quorate demo), or give its URL as the last argument: postgres://HOST:PORT/DATABASE"
+    }
+}
+
 pub(crate) struct Session {
     connection: Connection,
     /// "source" or "target", for errors.
@@ -37,8 +46,12 @@ pub(crate) struct Session {
 impl Session {
     /// Connects, and leaves the server's default settings in place.
     pub(crate) async fn open(target: &Target, side: &'static str) -> Result<Session, Error> {
-        let (connection, _) =
-            Connection::open(target, 0).await.map_err(|failure| Error::Connection { side, failure })?;
+        let (connection, _) = Connection::open(target, 0).await.map_err(|failure| match failure {
+            Failure::Unreachable(cause) => {
+                Error::Invalid(format!("cannot reach the {side}: {cause}; {}", remedy(side)))
+            }
+            failure => Error::Connection { side, failure },
+        })?;
         Ok(Session { connection, side })
     }
 
@@ -135,6 +148,24 @@ impl Session {
                 }
                 result => return result.map(drop),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unreachable_server_is_reported_with_a_remedy() {
+        // Bound, so that the port is ours, but not listening.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let target: Target = format!("postgres://{}/shop", socket.local_addr().unwrap()).parse().unwrap();
+        for (side, remedy) in [(crate::source::SIDE, "--from"), (crate::staging::SIDE, "start the grid")] {
+            let error = Session::open(&target, side).await.err().unwrap().to_string();
+            assert!(error.starts_with(&format!("cannot reach the {side}: 127.0.0.1:")), "{error}");
+            assert!(error.contains(remedy), "{error}");
         }
     }
 }

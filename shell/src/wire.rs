@@ -40,6 +40,9 @@ pub enum Failure {
     /// No server took the connection; one line per server.
     #[error("{0}")]
     Refused(String),
+    /// No server could be reached at all; one line per server.
+    #[error("{0}")]
+    Unreachable(String),
     /// It was lost.
     #[error("{0}")]
     Lost(String),
@@ -403,21 +406,33 @@ pub struct Connection {
 impl Connection {
     /// Tries the servers in turn, beginning with number `first`; returns the connection and the number of its server.
     pub async fn open(target: &Target, first: usize) -> Result<(Connection, usize), Failure> {
-        let mut failures = Vec::new();
+        let (mut failures, mut has_answered) = (Vec::new(), false);
         for step in 0..target.servers.len() {
             let at = (first + step) % target.servers.len();
             let server = &target.servers[at];
             match tokio::time::timeout(target.connect_timeout, Connection::open_one(target, server)).await {
                 Ok(Ok(connection)) => return Ok((connection, at)),
-                Ok(Err(error)) => failures.push(format!("{server}: {error}")),
+                Ok(Err(error)) => {
+                    has_answered |= !matches!(error, Failure::Unreachable(_));
+                    failures.push(format!("{server}: {error}"));
+                }
                 Err(_) => failures.push(format!("{server}: no answer within {:?}", target.connect_timeout)),
             }
         }
-        Err(Failure::Refused(failures.join("\n")))
+        let text = failures.join("\n");
+        Err(if has_answered { Failure::Refused(text) } else { Failure::Unreachable(text) })
     }
 
     async fn open_one(target: &Target, server: &Server) -> Result<Connection, Failure> {
-        let (stream, mut end_point) = target.ssl_mode.connect(&server.host, server.port).await?;
+        let (stream, mut end_point) = target.ssl_mode.connect(&server.host, server.port).await.map_err(|error| {
+            use std::io::ErrorKind::{InvalidData, Other, UnexpectedEof};
+            // These come from TLS. The failure to resolve a name has no kind that could be matched.
+            if matches!(error.kind(), InvalidData | Other | UnexpectedEof) {
+                error.into()
+            } else {
+                Failure::Unreachable(error.to_string())
+            }
+        })?;
         let mut connection = Connection {
             server: server.clone(),
             state: TransactionState::Idle,
