@@ -78,7 +78,7 @@ impl Dependencies {
         for (at, operation) in history.iter().enumerate() {
             let mut offsets = match model {
                 Model::Serializable => Vec::new(),
-                Model::RepeatableRead => vec![0],
+                Model::RepeatableRead => vec![sent(at).first().copied().unwrap_or(0)],
                 Model::ReadCommitted => sent(at),
             };
             // The commit.

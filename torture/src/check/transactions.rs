@@ -111,7 +111,12 @@ pub fn check(history: &[Operation<Transaction<'_>>], model: Model, found: &mut A
     }
     acknowledged(history).for_each(|(at, transaction)| check_within(at, transaction.steps, model, found));
     let sent = |at: usize| history[at].what.all_statements().map(|statement| statement.after).collect();
-    let mut judge = Judge { history, model, dependencies: Dependencies::of(history, model, sent), found };
+    let seen = keys.values().flat_map(|key| {
+        key.reads.iter().flat_map(|(_, seen)| seen.iter()).filter_map(|value| Some(key.writers.get(value)?.0))
+    });
+    let seen = seen.filter(|writer| history[*writer].outcome == Outcome::Unknown);
+    let committed = acknowledged(history).map(|(at, _)| at).chain(seen).collect();
+    let mut judge = Judge { history, committed, model, dependencies: Dependencies::of(history, model, sent), found };
     for (name, key) in &keys {
         if judge.reads_are_sound(*name, key) {
             if key.is_list { judge.order_list(*name, key) } else { judge.order_register(*name, key) }
@@ -149,6 +154,8 @@ fn check_within(at: usize, steps: &[Step], model: Model, found: &mut Anomalies) 
 
 struct Judge<'a> {
     history: &'a [Operation<Transaction<'a>>],
+    /// Acknowledged transactions, and those of unknown outcome with a write that was seen under any key.
+    committed: HashSet<usize>,
     model: Model,
     dependencies: Dependencies,
     found: &'a mut Anomalies,
@@ -192,9 +199,8 @@ impl Judge<'_> {
             let text = format!("Key {name} was read as {seen:?} and as {longest:?}: neither grew from the other.");
             return self.found.note("incompatible-order", text, [reader.0, witness.0]);
         }
-        // What was acknowledged and never seen comes after all that was.
-        let is_unseen =
-            |value: &i64| self.history[key.writers[value].0].outcome == Outcome::Ok && !longest.contains(value);
+        // A committed value that was never seen comes after all that were.
+        let is_unseen = |value: &i64| self.committed.contains(&key.writers[value].0) && !longest.contains(value);
         let unseen: Vec<i64> = key.writers.keys().copied().filter(is_unseen).collect();
         let writes = longest.iter().zip(1..).map(|(value, length)| (key.writers[value], WriteWrite, length));
         let reads = key.reads.iter().map(|(reader, seen)| (*reader, ReadWrite, seen.len()));
@@ -229,12 +235,7 @@ impl Judge<'_> {
                 self.dependencies.add(last_write(writer), WriteWrite, last_write(reader), (name, key.left[&reader]));
             }
         }
-        let seen: HashSet<usize> = external().filter_map(|(_, version)| version).collect();
-        let committed = key
-            .writers
-            .values()
-            .map(|place| place.0)
-            .filter(|writer| self.history[*writer].outcome == Outcome::Ok || seen.contains(writer));
+        let committed = key.writers.values().map(|place| place.0).filter(|writer| self.committed.contains(writer));
         successors.insert(None, committed.collect());
         for (reader, version) in external() {
             for next in successors.get(&version).into_iter().flatten() {
@@ -318,6 +319,7 @@ mod tests {
             ("ax1 ; rx17", "garbage"),
             ("ax1 rx", "internal"),
             ("rx1 ax1", "internal"),
+            ("ax1 ay1 ? ; rx1 ry", "G-single"),
             ("ax1 ? ; rx ; rx1", ""),
             ("ax1 ! ; wy1 ? ; rx ry", ""),
         ] {
@@ -344,6 +346,10 @@ mod tests {
             ("ax1 | rx1 rx", "internal G-single", "G-monotonic"),
             ("ax1 ay1 | ax2 ry | rx12", "G-single", "G-monotonic"),
             ("ax1 ; rx", "G-single-realtime", "G-monotonic-realtime"),
+            // A transaction of unknown outcome commits in part, or as a whole and late.
+            ("ax1 ay1 ? ; rx1 ; ry", "G-single-realtime", "G-monotonic-realtime"),
+            ("wx1 wy1 ? ; rx1+ry", "G-single", "G-monotonic"),
+            ("ax1 ay1 ? ; ry ; rx1", "", ""),
             // A long fork.
             ("wx1 | wy1 | rx1+ry | rx+ry1", "G-nonadjacent", "G-nonadjacent"),
             ("wx1 | wy1 | ry rx1 | rx ry1", "G-nonadjacent", ""),
@@ -365,6 +371,14 @@ mod tests {
         (history[1].what.1[1].after, history[1].end) = (5, 9);
         assert_eq!(judge(&history, Model::RepeatableRead).names(), "");
         assert_eq!(judge(&history, Model::ReadCommitted).names(), "G-monotonic-realtime");
+    }
+
+    #[test]
+    fn snapshot_isolation_needs_the_snapshot_of_the_first_statement() {
+        let mut history = parse("ax1 | rx");
+        assert_eq!(judge(&history, Model::RepeatableRead).names(), "");
+        (history[1].what.1[0].after, history[1].end) = (5, 9);
+        assert_eq!(judge(&history, Model::RepeatableRead).names(), "G-single-realtime");
     }
 
     #[test]

@@ -223,7 +223,7 @@ pub(super) async fn perform(
     let is_read_only = (has_more || client.rng.random_ratio(1, 4)) && client.begin(only_reads).await?;
     for (number, steps) in groups.into_iter().enumerate() {
         // A READ ONLY block may keep its first snapshot at every level.
-        if !is_read_only {
+        if number == 0 || !is_read_only {
             statements[number].after = began.elapsed().as_nanos() as u64;
         }
         if let Some((key, first, new)) = write_of(steps, table) {
