@@ -18,6 +18,7 @@
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make bench-forum    the latency of ORM-style queries beside PostgreSQL                  (ARGS="EXISTS --scale 1 …")
 #   make bench-tpcc     TPC-C beside PostgreSQL with two synchronous standbys               (ARGS="--distribute …")
+#   make bench-tpch     TPC-H beside PostgreSQL with two synchronous standbys               (ARGS="q06 --scale 1 …")
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
 #   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
@@ -164,6 +165,12 @@ bench-instructions: build
 .PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-round-trips
 bench-forum bench-tpcc bench-catalog bench-jsonb bench-round-trips: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: bench-tpch
+bench-tpch:
+	@scripts/install-prerequisites build bench
+	cargo build $(CARGO_SCOPE) --bins --example tpch_rows
+	@exec bench/tpch --quorate "$(BIN)/quorate" --tpch-rows "$(BIN)/examples/tpch_rows" $(ARGS)
 
 .PHONY: compare
 compare:

@@ -37,6 +37,7 @@ class LocalGrid(Server):
                 "peer-listen": f"127.0.0.1:{peer}",
                 "peer-address": f"127.0.0.1:{advertised}",
                 "management-peers": self.managers,
+                "memory-limit": "512MiB",
             }
             command = [self.program, "start", "--exit-with-parent", "--single-host"]
             command += [f"--{name}={value}" for name, value in options.items()]

@@ -24,10 +24,11 @@ class BenchmarkError(Exception):
 
 @dataclass(frozen=True)
 class Peer:
-    """`urls` has one URL for each gateway."""
+    """`urls` has one URL for each gateway. `grid` is set for a grid that was started here."""
 
     name: str
     urls: list[str]
+    grid: servers.Quorate | None = None
 
     def connect(self, isolation: str = "read committed", gateway: int = 0) -> Connection:
         connection = psycopg.connect(self.urls[gateway % len(self.urls)], autocommit=True)
@@ -60,7 +61,7 @@ def argument_parser(name: str, description: str | None) -> argparse.ArgumentPars
 
 @contextlib.contextmanager
 def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
-    """Yields PostgreSQL and Quorate. A PostgreSQL that is started here has two synchronous standbys."""
+    """Yields PostgreSQL and Quorate. Started here, they have equal caches, and PostgreSQL two synchronous standbys."""
     with contextlib.ExitStack() as cleanup:
         folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=arguments.data))
         # Under root, PostgreSQL runs as another user.
@@ -73,10 +74,13 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
             return [f"postgresql://{server.user}@127.0.0.1:{port}/{server.database}" for port in server.ports]
 
         postgres = [arguments.postgres_url] if arguments.postgres_url else start(servers.Postgres(f"{folder}/postgres"))
-        quorate = arguments.quorate_url or start(
-            servers.Quorate(arguments.quorate, f"{folder}/quorate", arguments.instances, arguments.replica_sets)
-        )
-        yield Peer("PostgreSQL", postgres), Peer("Quorate", quorate)
+        if arguments.quorate_url:
+            quorate = Peer("Quorate", arguments.quorate_url)
+        else:
+            shape, limit = (arguments.instances, arguments.replica_sets), servers.EQUAL_CACHE_MEMORY_LIMIT_MIB
+            grid = servers.Quorate(arguments.quorate, f"{folder}/quorate", *shape, memory_limit_mib=limit)
+            quorate = Peer("Quorate", start(grid), grid)
+        yield Peer("PostgreSQL", postgres), quorate
 
 
 def run(benchmark: Callable[[], bool]) -> NoReturn:

@@ -12,6 +12,10 @@ import sys
 import time
 from collections.abc import Sequence
 
+SMALL_MEMORY_LIMIT_MIB = 512
+# The memory_limit at which the block cache is as large as PostgreSQL's shared_buffers.
+EQUAL_CACHE_MEMORY_LIMIT_MIB = 1856
+
 
 def free_ports(count, lowest=15000):
     """First of `count` consecutive ports that nobody listens on, below the range that the system hands out."""
@@ -109,8 +113,8 @@ class Quorate(Server):
 
     name, user, database, steps = "quorate", "quorate", "demo", "dtpg"
 
-    def __init__(self, program, folder, instances, replica_sets, options=()):
-        self.options = options
+    def __init__(self, program, folder, instances, replica_sets, options=(), memory_limit_mib=SMALL_MEMORY_LIMIT_MIB):
+        self.options, self.memory_limit_mib = options, memory_limit_mib
         self.program, self.folder, self.instances, self.replica_sets = program, folder, instances, replica_sets
         self.process = None
 
@@ -120,12 +124,22 @@ class Quorate(Server):
         self.ports = list(range(base, base + self.instances))
         command = [*under, self.program, "demo", "--no-shell", "--data", self.folder, "--base-port", str(base),
                    "--instances", str(self.instances), "--replica-sets", str(self.replica_sets), *self.options]
+        if "--memory-limit" in run([self.program, "demo", "--help"]):
+            command.append(f"--memory-limit={self.memory_limit_mib}MiB")
+        else:
+            # The demos of earlier releases always use this limit.
+            self.memory_limit_mib = SMALL_MEMORY_LIMIT_MIB
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         self.roots = [self.process.pid]
         for line in self.process.stdout:
             if line.strip() == "ready":
                 return
         raise RuntimeError(f"{' '.join(command)} ended before it was ready")
+
+    def describe_memory(self) -> str:
+        with open(f"{self.folder}/instance1/instance.log", encoding="utf-8") as log:
+            logged = re.search(r"memory_limit is .*", log.read())
+        return logged[0] if logged else f"memory_limit is {self.memory_limit_mib} MiB"
 
     def stop(self):
         if self.process:
