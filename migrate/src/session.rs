@@ -33,7 +33,8 @@ fn remedy(side: &str) -> &'static str {
     if side == crate::source::SIDE {
         "check the host and port in --from, and that PostgreSQL is running and listens there"
     } else {
-        "start the grid (for example with quorate demo), or give its URL as the last argument: postgres://HOST:PORT/DATABASE"
+        "start the grid (for example with quorate demo), or give its URL as the last argument: \
+         postgres://HOST:PORT/DATABASE"
     }
 }
 
