@@ -211,6 +211,9 @@ fn an_or_across_tables_restricts_each_of_them() {
         let (_, plan) = analyze(session, sql).await;
         assert_eq!(returned(&plan, "shop"), 8, "{plan}");
         assert_eq!(answer(session, sql).await, answer(session, "SELECT 40::bigint").await);
+        let guarded = "SELECT count(*) FROM sale JOIN shop ON sale.shop = shop.id \
+            WHERE (sale.id < 0 AND size = 1 / (SELECT 0)) OR (size = 8 AND sale.id > 11000)";
+        assert_eq!(answer(session, guarded).await, answer(session, "SELECT 20::bigint").await);
     });
 }
 

@@ -10,6 +10,7 @@ use super::binder::Binder;
 use super::estimate::{Distribution, Estimate, Estimator, table_rows};
 use super::expression::Expr;
 use super::index_path::IndexPath;
+use super::portable::{Takes, travels};
 use super::select::SortKey;
 use super::target::BoundIndex;
 use crate::catalog::{Role, Table};
@@ -143,21 +144,16 @@ impl Binder<'_> {
         let mut selectivity = estimator.all(&conditions);
         let (ordered, reverse) = path.key_order(table, &sorted);
         let cost = |total: f64| Estimate { rows: 0.0, startup: 0.0, total };
-        let is_pushed = access.lock.is_none() && !access.with_key && order.goal.is_none() && ordered == 0;
-        let passing = rows * selectivity;
-        let scan = |read: f64| {
-            let further = if is_pushed { (read - LONG_SCAN_ROWS).max(0.0) } else { 0.0 };
-            cost(SEEK + read - further + further * (FILTERED_ROW + SHIPPED_ROW * (passing / read.max(1.0)).min(1.0)))
-        };
+        let (passing, mut scanned, mut has_index) = (rows * selectivity, charged, false);
         let mut candidates =
-            vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: scan(charged) }];
+            vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: cost(0.0) }];
         for bound in &indexes {
             let Some(mut path) = IndexPath::new(bound.clone(), &conditions, self.context) else { continue };
             let (share, is_primary) = (path.share(table, rows, &estimator), bound.index.is_of_rows());
             selectivity = selectivity.min(share);
             if is_primary && !path.needs_spans() {
                 let first = &mut candidates[0];
-                first.estimate = scan(share * charged);
+                scanned = share * charged;
                 let stops =
                     first.ordered > 0 && order.goal.is_some() && first.remaining.as_ref().is_some_and(Vec::is_empty);
                 if let Path::Range(range) = &mut first.path {
@@ -165,6 +161,7 @@ impl Binder<'_> {
                 }
                 continue;
             }
+            has_index |= path.is_bounded() || !path.search.is_empty();
             path.covering = access.lock.is_none() && (is_primary || path.covers(table, &access.columns));
             let (ordered, reverse) = path.order(table, &sorted);
             let is_sampled = statistics.is_some() || bound.index.statistics.is_some();
@@ -180,6 +177,14 @@ impl Binder<'_> {
                 estimate,
             });
         }
+        // A parameter may select far fewer rows than an average value does, so it keeps its index.
+        let is_cheap = scanned > LONG_SCAN_ROWS
+            && (access.lock.is_none() && !access.with_key && order.goal.is_none() && ordered == 0)
+            && !(has_index && filter.iter().any(Expr::needs_execution))
+            && filter.first().is_none_or(|first| travels(first, Takes::Nothing));
+        let further = if is_cheap { scanned - LONG_SCAN_ROWS } else { 0.0 };
+        let each = FILTERED_ROW + SHIPPED_ROW * (passing / scanned.max(1.0)).min(1.0);
+        candidates[0].estimate = cost(SEEK + scanned - further + further * each);
         for condition in &conditions {
             let Expr::Or(branches) = condition else { continue };
             let Some((paths, total)) = union(table, branches, &conditions, &indexes, rows, &estimator) else {

@@ -117,6 +117,12 @@ impl Distribution {
         self.statistics().map_or(EQUAL, |column| column.null_fraction)
     }
 
+    /// The fraction of rows that have the most common value, which may be NULL.
+    pub(super) fn largest_fraction(&self) -> f64 {
+        let common = self.statistics().into_iter().flat_map(|column| &column.most_common);
+        common.map(|(_, fraction)| *fraction).fold(self.null_fraction(), f64::max)
+    }
+
     /// The selectivity of `column = value`.
     fn equal(&self, value: Option<&Value>) -> f64 {
         let distinct = self.distinct_values();

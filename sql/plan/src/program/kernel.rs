@@ -15,6 +15,8 @@ use crate::value::{Numeric, USECS_PER_DAY, Value};
 
 /// The dates that are certainly within the range of timestamps.
 const TIMESTAMP_DAYS: std::ops::Range<i64> = -2_000_000..100_000_000;
+/// Earlier releases round a product with a larger scale, and their gateways expect that of all replicas.
+const SCALE_MAX: u8 = 38;
 /// Longer strings are left to the general LIKE, which checks for interrupts.
 const LIKE_BYTES_MAX: usize = 4096;
 
@@ -164,7 +166,9 @@ impl Decimal {
     fn compute(op: BinaryOp, operands: &(Decimal, Decimal), row: &RowView<'_>) -> Outcome<(i64, u8)> {
         let (left, right) = (operands.0.eval(row)?, operands.1.eval(row)?);
         let result = match op {
-            BinaryOp::Multiply => left.0.checked_mul(right.0).zip(left.1.checked_add(right.1)),
+            BinaryOp::Multiply => {
+                left.0.checked_mul(right.0).zip(left.1.checked_add(right.1).filter(|scale| *scale <= SCALE_MAX))
+            }
             BinaryOp::Add => aligned(left, right).and_then(|(a, b, scale)| Some((a.checked_add(b)?, scale))),
             _ => aligned(left, right).and_then(|(a, b, scale)| Some((a.checked_sub(b)?, scale))),
         };

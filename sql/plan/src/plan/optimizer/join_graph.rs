@@ -7,8 +7,8 @@
 use super::Optimizer;
 use super::logical::{Columns, Id, Rel};
 use crate::functions::{BinaryOp, resolve_binary};
-use crate::plan::access::{alike, conjuncts};
-use crate::plan::expression::Expr;
+use crate::plan::access::{alike, conjuncts, is_fixed};
+use crate::plan::expression::{Expr, Scope};
 use crate::plan::operator::JoinType;
 use crate::plan::select::conjunction;
 use crate::types::Type;
@@ -107,9 +107,23 @@ impl Optimizer<'_, '_> {
     /// `a.x = 1 OR a.x = 3`. It takes only parts that cannot fail, because it meets rows that the OR would not.
     fn implied_by_or(&self, condition: &Expr, columns: &Columns) -> Option<Expr> {
         let Expr::Or(branches) = condition else { return None };
+        let scope = Scope::of(self.binder.context);
+        let has_safe_constants = |part: &Expr| {
+            let mut is_safe = true;
+            part.walk(&mut |inner| {
+                is_safe &= inner.uses_columns()
+                    || matches!(inner, Expr::Parameter(_))
+                    || (is_fixed(inner) && !inner.needs_execution() && inner.eval(&scope, &[]).is_ok());
+            });
+            is_safe
+        };
         let is_local = |part: &Expr| {
             let used = self.uses([part]);
-            !used.is_empty() && used.is_subset(columns) && part.is_leakproof() && !self.has_subquery(part)
+            !used.is_empty()
+                && used.is_subset(columns)
+                && part.is_leakproof()
+                && !self.has_subquery(part)
+                && has_safe_constants(part)
         };
         let local = |branch: &Expr| conjunction(conjuncts(Some(branch.clone())).into_iter().filter(is_local).collect());
         branches.iter().map(local).collect::<Option<_>>().map(Expr::Or)

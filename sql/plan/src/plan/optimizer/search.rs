@@ -29,6 +29,8 @@ const ROWS_PER_GROUP: f64 = 5.0;
 const MANY_GROUPS: f64 = 30_000.0;
 /// Reading in that order may cost this many times as much.
 const ORDERED_COST_MAX: f64 = 2.5;
+/// The rows of one key value are in memory together, so no value may have more.
+const CHUNK_ROWS_MAX: f64 = 50_000.0;
 
 /// A sort key over column ids.
 #[derive(Clone)]
@@ -356,32 +358,35 @@ impl Optimizer<'_, '_> {
         let all = self.plan_unordered(input, &whole)?;
         let extremes = self.plan_extremes(input, &grouping, &whole)?;
         let best = extremes.filter(|extremes| extremes.estimate().total <= all.estimate().total).unwrap_or(all);
-        let input_cost = best.estimate().total;
+        let unordered = best.estimate();
         let hashed = self.add_grouping(best, &grouping);
         if hashed.estimate().rows < MANY_GROUPS {
             return Ok(Some(hashed));
         }
-        Ok(Some(self.plan_ordered_group(input, &grouping, &whole, input_cost * ORDERED_COST_MAX)?.unwrap_or(hashed)))
+        Ok(Some(self.plan_ordered_group(input, &grouping, &whole, unordered)?.unwrap_or(hashed)))
     }
 
-    /// Groups `input` in chunks, if it can be read for at most `cost_max` in the order of a key with many values.
+    /// Groups `input` in chunks, if reading it in the order of a key with many values costs little more.
     fn plan_ordered_group(
         &mut self,
         input: &Rel,
         grouping: &LogicalGrouping,
         whole: &Need<'_>,
-        cost_max: f64,
+        unordered: Estimate,
     ) -> Planned {
         if grouping.sets.is_some() || !self.explores() || self.rel_is_volatile(input) {
             return Ok(None);
         }
         for (_, key) in &grouping.keys {
-            if !matches!(key, Expr::Column(id) if self.columns[*id].distribution.distinct_values() >= MANY_GROUPS) {
+            let Expr::Column(id) = key else { continue };
+            let values = &self.columns[*id].distribution;
+            if values.distinct_values() < MANY_GROUPS || values.largest_fraction() * unordered.rows > CHUNK_ROWS_MAX {
                 continue;
             }
             let order = &[OrderKey { expr: key.clone(), descending: false, nulls_first: false }];
             let sorted = self.plan(input, &Need { order, ..whole.clone() })?;
-            if let Some(sorted) = sorted.filter(|sorted| sorted.estimate().total <= cost_max) {
+            if let Some(sorted) = sorted.filter(|sorted| sorted.estimate().total <= unordered.total * ORDERED_COST_MAX)
+            {
                 return Ok(Some(self.in_segments(sorted, order, |this, chunk| this.add_grouping(chunk, grouping))));
             }
         }
