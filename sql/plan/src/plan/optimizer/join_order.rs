@@ -14,6 +14,7 @@ use super::physical::{HASH_BUILD, HASH_PROBE, Physical, ROW};
 use super::search::Need;
 use super::subplans::RUN;
 use crate::error::Error;
+use crate::plan::access::Path;
 use crate::plan::choice::SHIPPED_ROW;
 use crate::plan::estimate::Estimate;
 use crate::plan::expression::Expr;
@@ -27,6 +28,10 @@ const STARTS_MAX: usize = 8;
 const GOAL_SLACK: f64 = 3.0;
 /// The cost that each row of an intermediate result is expected to cause in later joins.
 const LATER_COST: f64 = 5.0;
+/// Where the alternative is a scan that costs more than this, each lookup of a range costs this much more: it seeks in
+/// every replica set, and misses the CPU caches. Smaller tables keep their lookups, which conflict with fewer writers.
+const LARGE_SCAN: f64 = 25_000.0;
+const LARGE_TABLE_SEEK: f64 = 20.0;
 /// The most rows whose keys are expected to fit in a key filter.
 const FILTER_KEYS_MAX: f64 = 500_000.0;
 
@@ -311,6 +316,13 @@ impl Optimizer<'_, '_> {
             let passing = (outer_rows * matches).min(inner.rows);
             let total = (inner.total - (inner.rows - passing) * SHIPPED_ROW).max(inner.startup);
             let filtered = is_filterable.then_some(Estimate { rows: passing, total, ..inner });
+            if let (true, Some((estimate, Method::NestedLoop(lookup)))) =
+                (inner.total > LARGE_SCAN, options.first_mut())
+                && is_filterable
+                && matches!(&lookup.plan.plan.source, Source::Table(access) if !matches!(access.path, Path::Keys(_)))
+            {
+                estimate.total += outer_rows * LARGE_TABLE_SEEK;
+            }
             // These joins cannot swap their sides, so they read their outer rows ahead to filter the inner side.
             let reads_ahead = matches!(relation.join_type, JoinType::Semi | JoinType::Anti)
                 && need.goal.is_none()
