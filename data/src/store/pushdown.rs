@@ -9,10 +9,6 @@ use quorate_sql::error::Error;
 use quorate_sql::program::{self, Runner};
 use quorate_txn::traits::{Programs, RowProgram};
 
-/// A scan yields the CPU after this many rows. Otherwise the scheduler may delay a woken thread until its next tick,
-/// for milliseconds, regardless of priority.
-const ROWS_PER_YIELD: usize = 512;
-
 /// Runs the SQL engine's pushdown plans.
 #[derive(Clone, Copy, Debug)]
 pub struct PushdownPlans;
@@ -21,7 +17,6 @@ pub struct PushdownPlans;
 /// fails only its statement (XX000).
 struct Running {
     runner: Option<Runner>,
-    rows: usize,
 }
 
 fn encode_error(error: Error) -> Bytes {
@@ -35,7 +30,7 @@ fn panicked() -> Bytes {
 impl Programs for PushdownPlans {
     fn begin(&self, program: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
         match Runner::new(program) {
-            Ok(runner) => Ok(Box::new(Running { runner: Some(runner), rows: 0 })),
+            Ok(runner) => Ok(Box::new(Running { runner: Some(runner) })),
             Err(error) => Err(encode_error(error)),
         }
     }
@@ -43,10 +38,6 @@ impl Programs for PushdownPlans {
 
 impl RowProgram for Running {
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
-        self.rows += 1;
-        if self.rows.is_multiple_of(ROWS_PER_YIELD) {
-            std::thread::yield_now();
-        }
         let runner = self.runner.as_mut().ok_or_else(panicked)?;
         catch_unwind(AssertUnwindSafe(|| runner.take(key, value))).map_or_else(
             |_| {

@@ -16,8 +16,13 @@ use crate::traits::RowProgram;
 
 /// How long a program may work on one page.
 const PROGRAM_TIME: Duration = Duration::from_millis(10);
-/// The time is looked at whenever so many entries were met.
-const TIME_EVERY: usize = 4;
+/// The clock is read after so many entries. It costs as much as a cheap row, so it is read less often while the entries
+/// between two readings take less than [`FAST_ENTRIES`].
+const CLOCK_EVERY: (u32, u32) = (4, 32);
+const FAST_ENTRIES: Duration = Duration::from_micros(50);
+/// A program yields the CPU this often. Otherwise the scheduler may delay a woken thread until its next tick, for
+/// milliseconds, regardless of priority.
+const YIELD_EVERY: Duration = Duration::from_micros(250);
 
 /// Where a scan goes on after a key.
 pub(super) fn after(key: &[u8], reverse: bool) -> Bytes {
@@ -50,17 +55,50 @@ struct Running {
     program: Box<dyn RowProgram>,
     /// Rows that it has taken in.
     rows: usize,
-    /// Entries met since the time was looked at.
-    met: usize,
-    began: Instant,
+    timer: Timer,
     wrong: Option<Bytes>,
+}
+
+/// Measures how long a program has worked on its page.
+struct Timer {
+    began: Instant,
+    /// Entries until the clock is read again.
+    countdown: u32,
+    /// The times since `began` of the last reading and the last yield.
+    read_at: Duration,
+    yielded_at: Duration,
+}
+
+impl Timer {
+    fn start() -> Self {
+        Timer { began: Instant::now(), countdown: CLOCK_EVERY.0, read_at: Duration::ZERO, yielded_at: Duration::ZERO }
+    }
+
+    /// Counts an entry.
+    #[inline]
+    fn has_expired(&mut self) -> bool {
+        self.countdown -= 1;
+        self.countdown == 0 && self.read_clock() >= PROGRAM_TIME
+    }
+
+    #[cold]
+    fn read_clock(&mut self) -> Duration {
+        let elapsed = self.began.elapsed();
+        self.countdown = if elapsed < self.read_at + FAST_ENTRIES { CLOCK_EVERY.1 } else { CLOCK_EVERY.0 };
+        self.read_at = elapsed;
+        if elapsed >= self.yielded_at + YIELD_EVERY {
+            std::thread::yield_now();
+            self.yielded_at = elapsed;
+        }
+        elapsed
+    }
 }
 
 impl Page {
     /// An empty page: whether it goes backwards, its most rows and bytes, and its program.
     pub(super) fn new((reverse, rows_max, bytes_max): (bool, u32, u32), program: Option<Box<dyn RowProgram>>) -> Self {
         let (rows_max, bytes_max) = (rows_max.max(1) as usize, bytes_max.max(1) as usize);
-        let program = program.map(|program| Running { program, rows: 0, met: 0, began: Instant::now(), wrong: None });
+        let program = program.map(|program| Running { program, rows: 0, timer: Timer::start(), wrong: None });
         Page { reverse, rows_max, bytes_max, bytes: 0, rows: Vec::new(), full: None, program }
     }
 
@@ -75,10 +113,10 @@ impl Page {
     }
 
     /// Ends the page before an entry, deleted or not, if its program has worked long enough. A page always comes beyond its first entry.
+    #[inline]
     pub(super) fn is_late(&mut self, key: &[u8]) -> bool {
         let Some(running) = &mut self.program else { return false };
-        running.met += 1;
-        if running.met % TIME_EVERY != 0 || running.began.elapsed() < PROGRAM_TIME {
+        if !running.timer.has_expired() {
             return false;
         }
         self.full = Some(before(key, self.reverse));
@@ -86,6 +124,7 @@ impl Page {
     }
 
     /// Adds a row, unless it is deleted; breaks when the page is full.
+    #[inline]
     pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> ControlFlow<()> {
         let Some(value) = value else { return ControlFlow::Continue(()) };
         self.bytes += key.len() + value.len();

@@ -60,11 +60,13 @@ impl VersionHead {
     }
 
     /// Reads the head of an encoded version; `None` if it is malformed.
+    #[inline]
     pub(crate) fn decode(version: &[u8]) -> Option<Self> {
         Some(Self::split(version)?.0)
     }
 
     /// Splits an encoded version into head and value.
+    #[inline]
     pub(crate) fn split(version: &[u8]) -> Option<(Self, &[u8])> {
         let flags = *version.first()?;
         if flags & !(DELETED | THREE_TIMESTAMPS) != 0 {

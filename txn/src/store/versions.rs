@@ -356,6 +356,7 @@ impl Store {
 }
 
 /// What a snapshot sees in an encoded version; `None` if that is malformed.
+#[inline]
 fn see(at: ReadAt, version: &[u8]) -> Option<Sight<'_>> {
     let (head, value) = VersionHead::split(version)?;
     if head.prepare > at.snapshot {
