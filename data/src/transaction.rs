@@ -95,6 +95,7 @@ pub struct SessionTransaction {
     /// `None` at SERIALIZABLE.
     weak: Option<Box<WeakIsolation>>,
     read_mark: Option<WriteMark>,
+    scans: scan::OpenScans,
     age: u64,
 }
 
@@ -156,6 +157,7 @@ impl SessionTransaction {
             has_level: false,
             weak: None,
             read_mark: None,
+            scans: scan::OpenScans::default(),
             age,
         }
     }

@@ -1,5 +1,8 @@
-//! Scans over replica sets, a page at a time: one set after the other, or all in parallel and merged.
+//! Scans over replica sets, a page at a time: one set after the other, or all merged in key order.
+//!
+//! Either way, a long scan has the next pages of its sets read ahead in parallel. That does not change its result.
 
+mod progress;
 mod ranges;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -7,10 +10,12 @@ use quorate_sql::error::Error;
 use quorate_sql::program;
 use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
 use quorate_txn::apply::next_key;
-use quorate_txn::coordinator::{self, ScanProgram, ScanRange, SetReads};
+use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanProgram, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
 
 use super::SessionTransaction;
+pub(super) use progress::OpenScans;
+use progress::ScanProgress;
 
 /// Bounds of one page of a scan.
 const PAGE_ROWS: u32 = 4096;
@@ -18,36 +23,58 @@ const PAGE_BYTES: u32 = 1 << 20;
 /// Bounds of a pushdown plan's input for one page.
 const PROGRAM_ROWS: u32 = 65_536;
 const PROGRAM_BYTES: u32 = 16 << 20;
+/// The first page is short, because nothing is read in parallel with it.
+const FIRST_PROGRAM_ROWS: u32 = 4096;
+/// An unordered scan reads ahead in so many sets at a time.
+const SETS_AHEAD: usize = 16;
 /// The minimum number of rows in a page that is filtered by slot.
 const FILTERED_ROWS_MIN: u32 = 64;
 
 impl SessionTransaction {
-    /// Reads a page of `[start, end)` in each of the sets, in parallel.
+    /// The request for a set's page of `[start, end)`.
+    fn page_request(&self, set: SetId, (start, end): (Bytes, Bytes), scan: &Scan, is_first: bool) -> SetReads {
+        let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
+        let filters_slots = self.filters_slots(set, scan.placement);
+        let range = ScanRange {
+            start,
+            end,
+            reverse: scan.reverse,
+            rows_max: wanted.clamp(if filters_slots { FILTERED_ROWS_MIN } else { 1 }, PAGE_ROWS),
+            bytes_max: PAGE_BYTES,
+            program: scan.program.clone().filter(|_| !filters_slots).map(|code| ScanProgram {
+                code,
+                rows_max: if is_first { FIRST_PROGRAM_ROWS } else { PROGRAM_ROWS },
+                bytes_max: PROGRAM_BYTES,
+            }),
+            condition: scan.condition.clone(),
+        };
+        SetReads { set, keys: Vec::new(), ranges: vec![range] }
+    }
+
+    /// Whether a scan has proved to be long enough for read-ahead. The engine raises a limit with every page.
+    fn reads_ahead(&self, scan: &Scan, progress: &ScanProgress) -> bool {
+        (progress.had_full_page || progress.pages >= 2)
+            && scan.limit.is_none_or(|limit| limit > PAGE_ROWS.into())
+            && !self.partial.allowed
+    }
+
+    fn start_read_ahead(&mut self, scan: &Scan, ahead: &mut ReadAhead, batch: &[SetReads], extent: ReadAheadExtent) {
+        let view = self.weak.as_mut().filter(|_| scan.client).map(|weak| &mut weak.read_view.view);
+        self.txn.start_read_ahead(view, ahead, batch, extent);
+    }
+
+    /// Reads a page in each set of the batch, in parallel.
     async fn scan_sets(
         &mut self,
-        sets: &[SetId],
-        (start, end): (Bytes, Bytes),
+        batch: Vec<SetReads>,
         scan: &Scan,
+        progress: &mut ScanProgress,
     ) -> Result<Vec<coordinator::Page>, Error> {
-        let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
-        let reads = |&set: &SetId| {
-            let filters_slots = self.filters_slots(set, scan.placement);
-            let range = ScanRange {
-                start: start.clone(),
-                end: end.clone(),
-                reverse: scan.reverse,
-                rows_max: wanted.clamp(if filters_slots { FILTERED_ROWS_MIN } else { 1 }, PAGE_ROWS),
-                bytes_max: PAGE_BYTES,
-                program: scan.program.clone().filter(|_| !filters_slots).map(|code| ScanProgram {
-                    code,
-                    rows_max: PROGRAM_ROWS,
-                    bytes_max: PROGRAM_BYTES,
-                }),
-                condition: scan.condition.clone(),
-            };
-            SetReads { set, keys: Vec::new(), ranges: vec![range] }
-        };
-        let batch = sets.iter().map(reads).collect();
+        let sets: Vec<SetId> = batch.iter().map(|reads| reads.set).collect();
+        if progress.pages > 0 {
+            let view = self.weak.as_mut().filter(|_| scan.client).map(|weak| &mut weak.read_view.view);
+            Box::pin(self.txn.await_read_ahead(view, &mut progress.ahead, &batch)).await;
+        }
         let results = self.read_batch(batch, scan.client && self.weak.is_some()).await?;
         let mut pages = Vec::with_capacity(sets.len());
         for (&set, mut results) in sets.iter().zip(results) {
@@ -55,6 +82,7 @@ impl SessionTransaction {
             if self.filters_slots(set, scan.placement) {
                 page.rows = self.served_by(set, page.rows)?;
             }
+            progress.had_full_page |= page.resume.is_some();
             pages.push(page);
         }
         Ok(pages)
@@ -79,6 +107,7 @@ impl SessionTransaction {
             // The outputs of an unordered program cannot be merged, and a few rows are cheap to send as they are.
             return self.scan_merged(sets, &Scan { program: None, ..scan.clone() }, from).await;
         }
+        let (mut progress, is_first) = (self.scans.resume(from.as_ref()), from.is_none());
         let (routing, mut at, mut position) = (self.known.map.routing, 0, None);
         if let Some(ScanCursor(mut cursor)) = from
             && cursor.try_get_u64() == Ok(routing)
@@ -90,7 +119,14 @@ impl SessionTransaction {
             position = (!cursor.is_empty() && (is_anywhere || sets.get(at) == Some(&set))).then_some(cursor);
         }
         let Some(set) = sets.get(at).copied() else { return Ok(ScanPage::default()) };
-        let page = self.scan_sets(&[set], bounds(scan, position), scan).await?.remove(0);
+        let mut batch = vec![self.page_request(set, bounds(scan, position), scan, is_first)];
+        if self.reads_ahead(scan, &progress) {
+            let later = sets[at..].iter().take(SETS_AHEAD).skip(1);
+            batch.extend(later.map(|set| self.page_request(*set, bounds(scan, None), scan, false)));
+            self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Range);
+            batch.truncate(1);
+        }
+        let page = self.scan_sets(batch, scan, &mut progress).await?.remove(0);
         let (page, output) = match page {
             // An ordered plan that was not pushed down runs here. As at the element, the page ends before the first
             // failing row.
@@ -111,7 +147,7 @@ impl SessionTransaction {
             Some(resume) => Some(cursor(routing, set, &resume)),
             None => sets.get(at + 1).map(|next| cursor(routing, *next, &[])),
         };
-        Ok(ScanPage { rows: rows(page.rows), output, next })
+        Ok(ScanPage { rows: rows(page.rows), output, next: next.map(|next| self.scans.suspend(next, progress)) })
     }
 
     /// Scans all sets in parallel and merges their pages. Rows beyond the end of the shortest page are read again for
@@ -122,10 +158,16 @@ impl SessionTransaction {
         scan: &Scan,
         from: Option<ScanCursor>,
     ) -> Result<ScanPage, Error> {
+        let mut progress = self.scans.resume(from.as_ref());
+        let reads_ahead = self.reads_ahead(scan, &progress);
+        let batch = self.merged_requests(sets, scan, from.map(|cursor| cursor.0));
+        if reads_ahead {
+            self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Page);
+        }
         let mut merged: Vec<(Bytes, Bytes)> = Vec::new();
         let mut edge: Option<Bytes> = None;
         let mut failed: Option<(Bytes, Error)> = None;
-        for page in self.scan_sets(sets, bounds(scan, from.map(|cursor| cursor.0)), scan).await? {
+        for page in self.scan_sets(batch, scan, &mut progress).await? {
             let mut part = SetPage::new(page, scan)?;
             merged.append(&mut part.rows);
             if let Some(resume) = part.resume {
@@ -137,20 +179,31 @@ impl SessionTransaction {
             }
         }
         if let Some(edge) = &edge {
+            if reads_ahead && failed.is_none() {
+                let batch = self.merged_requests(sets, scan, Some(edge.clone()));
+                self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Page);
+            }
             // Ascending, the edge is the first key not seen; descending, the first key above everything not seen.
             merged.retain(|(key, _)| if scan.reverse { key >= edge } else { key < edge });
         }
-        merged.sort_unstable_by(|a, b| if scan.reverse { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
+        // The stable sort merges the runs of the sets in linear time.
+        merged.sort_by(|a, b| if scan.reverse { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
         let next = match failed {
             // The rows before the failing one are returned first, since the client may not need more.
-            Some((behind, _)) if !merged.is_empty() => Some(ScanCursor(at_row(&behind, scan.reverse))),
+            Some((behind, _)) if !merged.is_empty() => Some(at_row(&behind, scan.reverse)),
             Some((_, error)) => return Err(error),
-            None => edge.map(ScanCursor),
+            None => edge,
         };
+        let next = next.map(|next| self.scans.suspend(next, progress));
         if scan.program.is_some() {
             return Ok(ScanPage { rows: Vec::new(), output: Some(program::from_keyed_rows(&merged)?), next });
         }
         Ok(ScanPage { rows: rows(merged), output: None, next })
+    }
+
+    fn merged_requests(&self, sets: &[SetId], scan: &Scan, position: Option<Bytes>) -> Vec<SetReads> {
+        let request = |set: &SetId| self.page_request(*set, bounds(scan, position.clone()), scan, position.is_none());
+        sets.iter().map(request).collect()
     }
 }
 
@@ -206,12 +259,12 @@ fn bounds(scan: &Scan, position: Option<Bytes>) -> (Bytes, Bytes) {
     }
 }
 
-fn cursor(routing: u64, set: SetId, position: &[u8]) -> ScanCursor {
+fn cursor(routing: u64, set: SetId, position: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(12 + position.len());
     out.put_u64(routing);
     out.put_u32(set);
     out.put_slice(position);
-    ScanCursor(out.freeze())
+    out.freeze()
 }
 
 fn rows(pairs: Vec<(Bytes, Bytes)>) -> Vec<StoredRow> {

@@ -35,6 +35,8 @@ pub struct Config {
     pub batch_sets_min: usize,
     /// How long such a message may take before its requests are sent one by one, which finds new leaders.
     pub batch_timeout: Duration,
+    /// The runtime of lower priority on which scans read ahead. Without one they use the caller's.
+    pub background: Option<tokio::runtime::Handle>,
     /// Called when work behind the sessions has panicked: outcomes would not be told any more, so the process must end.
     pub on_panic: fn(&str),
     #[doc(hidden)]
@@ -94,6 +96,7 @@ impl Default for Config {
             outcomes_in_flight: 256,
             batch_sets_min: 4,
             batch_timeout: Duration::from_millis(300),
+            background: None,
             on_panic: |what| tracing::error!("{what}"),
             breaks: Breaks {
                 early_ack: breaks("rule.all_prepare"),

@@ -14,6 +14,7 @@ mod lock_sets;
 mod marks;
 mod omission;
 mod read;
+mod read_ahead;
 mod savepoint;
 mod validate;
 mod view;
@@ -31,6 +32,7 @@ pub use lock::{LockLimit, Locked, Locking};
 pub use lock_sets::{HELD_ROWS_MAX, IfHeld, LockedSets};
 pub use omission::{Omissions, PartialRead};
 pub use read::{Page, ScanProgram, ScanRange};
+pub use read_ahead::{ReadAhead, ReadAheadExtent};
 pub use view::View;
 
 use super::cut::Cut;
@@ -135,6 +137,8 @@ struct Part {
     staged_keys: Option<(Bytes, Bytes)>,
     /// See [`ReadCounters::sets`].
     was_read: bool,
+    /// A page that was read ahead, on its way to the next read.
+    prefetched: Option<Box<read_ahead::PrefetchedPage>>,
 }
 
 impl Part {
@@ -265,6 +269,7 @@ impl Transaction {
             staged: 0,
             staged_keys: None,
             was_read: false,
+            prefetched: None,
         });
         self.parts.len() - 1
     }

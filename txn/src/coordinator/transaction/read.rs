@@ -266,6 +266,9 @@ impl Transaction {
             Box::pin(self.pass(self.acknowledged)).await?;
         }
         self.validated = false;
+        for request in requests.iter_mut() {
+            request.results.extend(self.take_prefetched(request.at, request.reads));
+        }
         let mut moves = 0;
         while requests.iter().any(SetRequest::is_open) {
             let attempt = self.attempt_all(requests).await;

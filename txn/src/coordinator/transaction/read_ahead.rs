@@ -1,0 +1,319 @@
+//! Read-ahead for long scans: tasks read the next pages of several replica sets in parallel.
+//!
+//! A prefetched page is only a cached response. Its task reads at a copy of the snapshot, records nothing, and never
+//! moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the prefetched one
+//! if the request and the snapshot are still the same, records its span, and overlays the write buffer.
+//!
+//! A task stops at any error or uncertain version and drops it. The scan meets it again if it gets that far.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use quorate_budget::Charge;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::AbortHandle;
+
+use super::fetch::FetchState;
+use super::{Options, SetReads, Transaction, View};
+use crate::clock::Timestamp;
+use crate::protocol::{LogIndex, ReadAnswer, ReadOp, ReadResult, SetId};
+
+/// The shares of the memory limit that the prefetched pages of the process, and of one scan, may take.
+const PROCESS_SHARE: usize = 16;
+const SCAN_SHARE: usize = 64;
+const SCAN_BYTES_MAX: usize = 64 << 20;
+/// The memory that is reserved for a page until its size is known.
+const PAGE_ESTIMATE: usize = 1 << 20;
+/// Memory accounted for a page and for a row, beside keys and values.
+const PAGE_OVERHEAD: usize = 512;
+const ROW_OVERHEAD: usize = 96;
+/// A task may be so many pages ahead at first, and as many more for each page that the scan has used. The work that is
+/// wasted on an abandoned scan is therefore proportional to the work that was useful.
+const PAGES_AHEAD: usize = 2;
+/// Read-ahead pauses after so many more misses than hits, for example if the snapshot moves with every page.
+const MISSES_MAX: usize = 4;
+/// After this long the scan reads the page itself, with its own timeouts and errors.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// How much of a range is read ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadAheadExtent {
+    /// The first page.
+    Page,
+    /// Page after page, up to its end.
+    Range,
+}
+
+/// The read-ahead of one scan. Dropping it stops the tasks and frees their pages.
+#[derive(Default)]
+pub struct ReadAhead {
+    streams: Vec<Stream>,
+    hits: usize,
+    misses: usize,
+}
+
+/// Everything beside the request that a page, and the need to validate it, depend on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct SnapshotKey {
+    at: Timestamp,
+    origin: Option<SetId>,
+    is_cut: bool,
+    is_past: bool,
+}
+
+/// The pages of one replica set.
+struct Stream {
+    set: SetId,
+    snapshot: SnapshotKey,
+    /// The request that the next page answers.
+    next: ReadOp,
+    extent: ReadAheadExtent,
+    pages: mpsc::UnboundedReceiver<(Box<PrefetchedPage>, Reservation)>,
+    buffer: Arc<Buffer>,
+    task: AbortHandle,
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The size of a stream's unused pages, and its limits.
+struct Buffer {
+    bytes: AtomicUsize,
+    pages: AtomicUsize,
+    bytes_max: usize,
+    pages_max: AtomicUsize,
+    changed: Notify,
+}
+
+impl Buffer {
+    /// Waits until another page fits. `None` if the process or the session is short of memory.
+    async fn reserve(self: &Arc<Self>) -> Option<Reservation> {
+        while self.bytes.load(Relaxed) >= self.bytes_max || self.pages.load(Relaxed) >= self.pages_max.load(Relaxed) {
+            self.changed.notified().await;
+        }
+        if !has_memory() {
+            return None;
+        }
+        self.pages.fetch_add(1, Relaxed);
+        let mut reservation = Reservation { buffer: Arc::clone(self), bytes: 0 };
+        reservation.resize(PAGE_ESTIMATE);
+        Some(reservation)
+    }
+}
+
+fn has_memory() -> bool {
+    PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_SHARE
+        && quorate_budget::admit(PAGE_ESTIMATE).is_ok()
+}
+
+/// One page's share of its buffer and of [`PROCESS_BYTES`].
+struct Reservation {
+    buffer: Arc<Buffer>,
+    bytes: usize,
+}
+
+impl Reservation {
+    fn resize(&mut self, bytes: usize) {
+        for total in [&self.buffer.bytes, &PROCESS_BYTES] {
+            total.fetch_add(bytes, Relaxed);
+            total.fetch_sub(self.bytes, Relaxed);
+        }
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+        self.buffer.pages.fetch_sub(1, Relaxed);
+    }
+}
+
+/// A response, and the changes that reading it would have made to the transaction.
+pub(super) struct PrefetchedPage {
+    snapshot: SnapshotKey,
+    read: ReadOp,
+    result: ReadResult,
+    index: Option<LogIndex>,
+    unproven: bool,
+    round_trips: u64,
+}
+
+impl PrefetchedPage {
+    fn bytes(&self) -> usize {
+        let rows = if let ReadResult::Page { rows, .. } = &self.result { rows.len() } else { 0 };
+        PAGE_OVERHEAD + self.result.bytes() + rows * ROW_OVERHEAD
+    }
+
+    /// The request for the following page, unless the range is complete.
+    fn following(&self) -> Option<ReadOp> {
+        let (ReadResult::Page { resume, .. } | ReadResult::Output { resume, .. }) = &self.result else { return None };
+        let mut read = self.read.clone();
+        let ReadOp::Scan { start, end, reverse, .. } = &mut read else { return None };
+        *(if *reverse { end } else { start }) = resume.clone()?;
+        Some(read)
+    }
+}
+
+impl Transaction {
+    /// Starts to read the first range of each set ahead, in the transaction or in one of its views, unless that is in
+    /// progress. Ranges that depend on staged writes or need locks are left to the scan.
+    pub fn start_read_ahead(
+        &mut self,
+        mut view: Option<&mut View>,
+        ahead: &mut ReadAhead,
+        batch: &[SetReads],
+        extent: ReadAheadExtent,
+    ) {
+        let bytes_max = (quorate_budget::limit() / SCAN_SHARE).min(SCAN_BYTES_MAX) / batch.len().max(1);
+        let (streams, mut has_missed) = (&mut ahead.streams, false);
+        for reads in batch {
+            let at = self.part(reads.set);
+            let read = self.prefetchable_read(at, reads);
+            let (reader, its) = self.reader(view.as_deref_mut(), at);
+            let wanted = reader.snapshot_key().zip(read);
+            if let Some(position) = streams.iter().position(|stream| stream.set == reads.set) {
+                let stream = &streams[position];
+                if wanted.as_ref().is_some_and(|(snapshot, read)| stream.snapshot == *snapshot && stream.next == *read)
+                {
+                    continue;
+                }
+                streams.swap_remove(position);
+                has_missed = true;
+            }
+            if let Some((snapshot, read)) = wanted
+                && ahead.misses < ahead.hits + MISSES_MAX
+                && has_memory()
+            {
+                let buffer = Buffer {
+                    bytes: AtomicUsize::new(0),
+                    pages: AtomicUsize::new(0),
+                    bytes_max: bytes_max.max(1),
+                    pages_max: AtomicUsize::new(PAGES_AHEAD),
+                    changed: Notify::new(),
+                };
+                streams.push(reader.start_stream(its, snapshot, read, extent, Arc::new(buffer)));
+            }
+        }
+        ahead.misses += usize::from(has_missed);
+    }
+
+    /// Waits for the next prefetched page of each set. The caller then passes the same batch to
+    /// [`Transaction::read_batch`].
+    pub async fn await_read_ahead(&mut self, mut view: Option<&mut View>, ahead: &mut ReadAhead, batch: &[SetReads]) {
+        let deadline = tokio::time::Instant::now() + PAGE_TIMEOUT;
+        let (mut has_hit, mut has_missed) = (false, false);
+        for reads in batch {
+            let Some(position) = ahead.streams.iter().position(|stream| stream.set == reads.set) else { continue };
+            let mut stream = ahead.streams.swap_remove(position);
+            let Ok(Some((page, _))) = tokio::time::timeout_at(deadline, stream.pages.recv()).await else {
+                has_missed = true;
+                continue;
+            };
+            if let Some(next) = page.following().filter(|_| stream.extent == ReadAheadExtent::Range) {
+                stream.next = next;
+                ahead.streams.push(stream);
+            }
+            let at = self.part(reads.set);
+            let (reader, its) = self.reader(view.as_deref_mut(), at);
+            reader.parts[its].prefetched = Some(page);
+            has_hit = true;
+        }
+        ahead.hits += usize::from(has_hit);
+        ahead.misses += usize::from(has_missed);
+        for stream in &ahead.streams {
+            stream.buffer.pages_max.store(PAGES_AHEAD * (1 + ahead.hits), Relaxed);
+            stream.buffer.changed.notify_one();
+        }
+    }
+
+    /// The prefetched response to these reads, if it still applies.
+    pub(super) fn take_prefetched(&mut self, at: usize, reads: &[ReadOp]) -> Option<ReadResult> {
+        let page = self.parts[at].prefetched.take()?;
+        let is_same = self.snapshot_key() == Some(page.snapshot) && reads == std::slice::from_ref(&page.read);
+        let part = &mut self.parts[at];
+        if !is_same || part.has_staged(reads) {
+            return None;
+        }
+        (part.index, part.was_read) = (part.index.or(page.index), true);
+        self.unproven |= page.unproven;
+        self.round_trips += page.round_trips;
+        Some(page.result)
+    }
+
+    /// `None` without a snapshot, or with one that the next read may move.
+    fn snapshot_key(&self) -> Option<SnapshotKey> {
+        let at = self.snapshot.filter(|_| !self.options.shared_locks && !self.is_local)?;
+        Some(SnapshotKey { at, origin: self.origin, is_cut: self.cut.is_some(), is_past: self.past })
+    }
+
+    /// The request for the first range, if its response does not depend on this transaction.
+    fn prefetchable_read(&self, at: usize, reads: &SetReads) -> Option<ReadOp> {
+        let (range, part) = (reads.ranges.first().filter(|range| range.start < range.end)?, &self.parts[at]);
+        let (rows_max, bytes_max, program) = match &range.program {
+            Some(program) if !part.writes.touch(&range.start, &range.end) => {
+                (program.rows_max, program.bytes_max, Some(program.code.clone()))
+            }
+            _ => (range.rows_max, range.bytes_max, None),
+        };
+        let (start, end) = (range.start.clone(), range.end.clone());
+        let read = ReadOp::Scan { start, end, reverse: range.reverse, rows_max: rows_max.max(1), bytes_max, program };
+        (!part.has_staged(std::slice::from_ref(&read))).then_some(read)
+    }
+
+    fn start_stream(
+        &mut self,
+        at: usize,
+        snapshot: SnapshotKey,
+        read: ReadOp,
+        extent: ReadAheadExtent,
+        buffer: Arc<Buffer>,
+    ) -> Stream {
+        let set = self.parts[at].link.set;
+        let options = Options { age_of: Some(self.age()), ..Options::default() };
+        let mut reader = Transaction::new(Arc::clone(&self.shared), options);
+        reader.set_snapshot(snapshot.at);
+        (reader.origin, reader.cut, reader.past) = (self.origin, self.cut.clone(), self.past);
+        reader.unproven = self.unproven;
+        let its = reader.part(set);
+        reader.parts[its].index = self.parts[at].index;
+
+        let (sender, pages) = mpsc::unbounded_channel();
+        let (mut next, room) = (Some(read.clone()), Arc::clone(&buffer));
+        let task = async move {
+            while let Some(read) = next
+                && let Some(mut reservation) = room.reserve().await
+                && let Some(page) = reader.prefetch(its, snapshot, read).await
+            {
+                reservation.resize(page.bytes());
+                next = page.following().filter(|_| extent == ReadAheadExtent::Range);
+                if sender.send((page, reservation)).is_err() {
+                    return;
+                }
+                // A local element answers without a wait.
+                tokio::task::yield_now().await;
+            }
+        };
+        let runtime = self.shared.config.background.clone().unwrap_or_else(Handle::current);
+        let task = runtime.spawn(Charge::current().drive(task)).abort_handle();
+        Stream { set, snapshot, next: read, extent, pages, buffer, task }
+    }
+
+    /// Makes one attempt at a page.
+    async fn prefetch(&mut self, at: usize, snapshot: SnapshotKey, read: ReadOp) -> Option<Box<PrefetchedPage>> {
+        let (patience, mut state) = (self.patience(PAGE_TIMEOUT), FetchState::default());
+        let answer = self.start_fetch(at, patience, &mut state).read(std::slice::from_ref(&read)).await;
+        self.finish_fetch(at, state);
+        let Ok(ReadAnswer::Rows(mut results)) = answer else { return None };
+        let result = results.pop().filter(|result| !matches!(result, ReadResult::Output { result: Err(_), .. }))?;
+        let (index, unproven) = (self.parts[at].index, self.unproven);
+        Some(Box::new(PrefetchedPage { snapshot, read, result, index, unproven, round_trips: state.requests }))
+    }
+}
