@@ -164,3 +164,34 @@ async fn a_scan_that_finds_nothing_can_be_cancelled_and_lets_others_work() {
     assert!(longest < Duration::from_secs(5) + stalls.total(), "a read by key took {longest:?}");
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_ahead_changes_neither_the_order_of_rows_nor_a_cursor_nor_a_conflict() {
+    let grid = filled().await;
+    let (mut session, mut other) = (grid.session(1), grid.session(2));
+    let all = session.rows("SELECT n FROM t").await.unwrap();
+    let numbers = Vec::from_iter(all.iter().map(|row| row[0].as_ref().unwrap().parse::<i64>().unwrap()));
+    assert_eq!(numbers.len() as i64, ROWS);
+    assert_eq!(numbers.chunk_by(|a, b| a < b).count(), 3, "one replica set after the other, each in key order");
+    let ordered = session.rows("SELECT n FROM t ORDER BY id DESC").await.unwrap();
+    assert!(ordered.iter().map(|row| row[0].clone().unwrap()).eq((1..=ROWS).rev().map(|n| n.to_string())));
+
+    // The failing row is in the last set, which is read ahead long before the cursor reaches it. At READ
+    // COMMITTED, a cursor reads all its rows at once.
+    let last = numbers[numbers.len() - 1];
+    for level in ["REPEATABLE READ", "SERIALIZABLE"] {
+        let declare = format!("DECLARE c CURSOR FOR SELECT n FROM t WHERE 1 / (n - {last}) < 9");
+        session.batch(&format!("BEGIN ISOLATION LEVEL {level}; {declare}")).await.unwrap();
+        assert!(session.rows("FETCH 9000 FROM c").await.unwrap() == all[..9000], "{level}");
+        session.batch("SAVEPOINT s; SELECT count(*) FROM t; ROLLBACK TO s").await.unwrap();
+        assert!(session.rows("FETCH 15000 FROM c").await.unwrap() == all[9000..24_000], "{level}");
+        assert_eq!(session.rows("FETCH ALL FROM c").await.err().unwrap().code(), Some("22012"));
+        session.batch("ROLLBACK").await.unwrap();
+    }
+
+    session.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO other VALUES (1)").await.unwrap();
+    assert_eq!(session.value("SELECT count(*) FROM t WHERE n > 0").await.unwrap(), ROWS.to_string());
+    other.batch(&format!("DELETE FROM t WHERE id = {last}")).await.unwrap();
+    assert_eq!(session.batch("COMMIT").await.err().unwrap().code(), Some("40001"));
+    grid.finish().await;
+}
