@@ -2,6 +2,8 @@
 //!
 //! The iterator has no bounds, so it could walk any number of tombstones beyond the end of a range. It is therefore
 //! told to give up after a few, and the rest of that range is read with a bounded iterator of its own.
+//!
+//! A seek in turn costs more than a few steps, so the iterator steps to a range that closely follows the previous one.
 
 use rocksdb::{DBRawIterator, ReadOptions};
 
@@ -12,6 +14,10 @@ use crate::store::page::after;
 
 /// The most tombstones and overwritten entries that one seek or step passes.
 const SKIPPED_MAX: u64 = 128;
+/// The most steps that are tried in place of a seek.
+const STEPS_MAX: usize = 8;
+/// After steps in vain, so many ranges go without them.
+const STEPS_PAUSE: usize = 16;
 
 pub(super) struct RocksCursor<'a> {
     kv: &'a RocksKv,
@@ -19,6 +25,10 @@ pub(super) struct RocksCursor<'a> {
     iterator: DBRawIterator<'a>,
     /// The key that was visited last.
     last: Vec<u8>,
+    /// The end of the previous range, if the iterator is at the first entry from there on. Otherwise empty.
+    previous_end: Vec<u8>,
+    /// The ranges that are left of [`STEPS_PAUSE`].
+    pause: usize,
 }
 
 impl<'a> RocksCursor<'a> {
@@ -26,24 +36,53 @@ impl<'a> RocksCursor<'a> {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
         options.set_max_skippable_internal_keys(SKIPPED_MAX);
-        RocksCursor { kv, family, iterator: kv.db.raw_iterator_cf_opt(kv.family(family), options), last: Vec::new() }
+        let iterator = kv.db.raw_iterator_cf_opt(kv.family(family), options);
+        RocksCursor { kv, family, iterator, last: Vec::new(), previous_end: Vec::new(), pause: 0 }
+    }
+
+    /// Tries to reach the first entry from `start` on without a seek.
+    fn step_to(&mut self, start: &[u8]) -> bool {
+        if self.previous_end.is_empty() || start < self.previous_end.as_slice() {
+            return false;
+        }
+        let mut steps = 0;
+        while let Some(key) = self.iterator.key() {
+            if key >= start {
+                return true;
+            }
+            if self.pause > 0 || steps == STEPS_MAX {
+                self.pause = self.pause.checked_sub(1).unwrap_or(STEPS_PAUSE);
+                break;
+            }
+            self.iterator.next();
+            steps += 1;
+        }
+        false
     }
 }
 
 impl Cursor for RocksCursor<'_> {
     fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
         let (Some(start), Some(end)) = (range.start, range.end) else { return self.kv.scan(self.family, range, visit) };
+        let is_at_start = !range.reverse && self.step_to(start);
+        self.previous_end.clear();
         let (iterator, mut has_visited) = (&mut self.iterator, false);
         if range.reverse {
             iterator.seek_for_prev(end);
             if iterator.key() == Some(end) {
                 iterator.prev();
             }
-        } else {
+        } else if !is_at_start {
             iterator.seek(start);
         }
         while let Some((key, value)) = iterator.item() {
-            if !(start..end).contains(&key) || visit(key, value)?.is_break() {
+            if !(start..end).contains(&key) {
+                if !range.reverse && start < end {
+                    self.previous_end.extend_from_slice(end);
+                }
+                return Ok(());
+            }
+            if visit(key, value)?.is_break() {
                 return Ok(());
             }
             key.clone_into(&mut self.last);
@@ -88,11 +127,14 @@ mod tests {
             if round % 10 == 9 {
                 kv.flush().unwrap();
             }
-            let mut cursor = kv.cursor(Family::Staged);
-            for _ in 0..100 {
-                let (first, length) = (rng.below(4000), 1 + rng.below(*rng.pick(&[3, 700])));
+            let (mut cursor, mut previous_end) = (kv.cursor(Family::Staged), 0usize);
+            for _ in 0..300 {
+                let nearby = (previous_end + rng.below(14)).saturating_sub(2);
+                let first = if rng.chance(70) { nearby % 4000 } else { rng.below(4000) };
+                let length = 1 + rng.below(*rng.pick(&[3, 3, 700]));
+                previous_end = first + length;
                 let (start, end) = (first.to_be_bytes(), (first + length).to_be_bytes());
-                let range = KeyRange { start: Some(&start), end: Some(&end), reverse: rng.chance(50) };
+                let range = KeyRange { start: Some(&start), end: Some(&end), reverse: rng.chance(30) };
                 let most = *rng.pick(&[1, 5, usize::MAX]);
                 let [shared, separate] = [true, false].map(|is_shared| {
                     let mut keys = Vec::new();
