@@ -52,10 +52,13 @@ impl SessionTransaction {
     }
 
     /// Whether a scan has proved to be long enough for read-ahead. The engine raises a limit with every page.
+    /// A transaction that may hold locks must not wait for threads of low priority.
     fn reads_ahead(&self, scan: &Scan, progress: &ScanProgress) -> bool {
-        (progress.had_full_page || progress.pages >= 2)
+        progress.had_full_page
             && scan.limit.is_none_or(|limit| limit > PAGE_ROWS.into())
             && !self.partial.allowed
+            && self.wrote_to.is_empty()
+            && self.holding.is_empty()
     }
 
     fn start_read_ahead(&mut self, scan: &Scan, ahead: &mut ReadAhead, batch: &[SetReads], extent: ReadAheadExtent) {
@@ -71,9 +74,11 @@ impl SessionTransaction {
         progress: &mut ScanProgress,
     ) -> Result<Vec<coordinator::Page>, Error> {
         let sets: Vec<SetId> = batch.iter().map(|reads| reads.set).collect();
-        if progress.pages > 0 {
+        if self.reads_ahead(scan, progress) {
             let view = self.weak.as_mut().filter(|_| scan.client).map(|weak| &mut weak.read_view.view);
             Box::pin(self.txn.await_read_ahead(view, &mut progress.ahead, &batch)).await;
+        } else {
+            progress.ahead = ReadAhead::default();
         }
         let results = self.read_batch(batch, scan.client && self.weak.is_some()).await?;
         let mut pages = Vec::with_capacity(sets.len());

@@ -189,8 +189,9 @@ async fn read_ahead_changes_neither_the_order_of_rows_nor_a_cursor_nor_a_conflic
         session.batch("ROLLBACK").await.unwrap();
     }
 
-    session.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO other VALUES (1)").await.unwrap();
+    session.batch("BEGIN ISOLATION LEVEL SERIALIZABLE").await.unwrap();
     assert_eq!(session.value("SELECT count(*) FROM t WHERE n > 0").await.unwrap(), ROWS.to_string());
+    session.batch("INSERT INTO other VALUES (1)").await.unwrap();
     other.batch(&format!("DELETE FROM t WHERE id = {last}")).await.unwrap();
     assert_eq!(session.batch("COMMIT").await.err().unwrap().code(), Some("40001"));
     grid.finish().await;

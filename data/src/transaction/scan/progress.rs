@@ -14,9 +14,7 @@ use quorate_txn::coordinator::ReadAhead;
 /// The state of one scan.
 #[derive(Default)]
 pub(super) struct ScanProgress {
-    /// Pages that this transaction has returned.
-    pub(super) pages: usize,
-    /// One of them has ended before its set's range did.
+    /// A page in this transaction has ended before its set's range did.
     pub(super) had_full_page: bool,
     pub(super) ahead: ReadAhead,
 }
@@ -50,8 +48,7 @@ impl OpenScans {
     }
 
     /// Makes the cursor for the next page, which owns the state.
-    pub(super) fn suspend(&mut self, position: Bytes, mut progress: ScanProgress) -> ScanCursor {
-        progress.pages += 1;
+    pub(super) fn suspend(&mut self, position: Bytes, progress: ScanProgress) -> ScanCursor {
         let slot = Arc::new(Mutex::new(Some(progress)));
         self.0.push((position.as_ptr().addr(), Arc::downgrade(&slot)));
         ScanCursor(Bytes::from_owner(CursorOwner { position, _progress: slot }))

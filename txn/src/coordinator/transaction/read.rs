@@ -266,9 +266,14 @@ impl Transaction {
             Box::pin(self.pass(self.acknowledged)).await?;
         }
         self.validated = false;
+        let mut longest = 0;
         for request in requests.iter_mut() {
-            request.results.extend(self.take_prefetched(request.at, request.reads));
+            if let Some((result, round_trips)) = self.take_prefetched(request.at, request.reads) {
+                request.results.push(result);
+                longest = longest.max(round_trips);
+            }
         }
+        self.round_trips += longest;
         let mut moves = 0;
         while requests.iter().any(SetRequest::is_open) {
             let attempt = self.attempt_all(requests).await;

@@ -34,7 +34,7 @@ const ROW_OVERHEAD: usize = 96;
 const PAGES_AHEAD: usize = 2;
 /// Read-ahead pauses after so many more misses than hits, for example if the snapshot moves with every page.
 const MISSES_MAX: usize = 4;
-/// After this long the scan reads the page itself, with its own timeouts and errors.
+/// After this long the scan reads this page and all further ones itself, with its own timeouts and errors.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -54,6 +54,7 @@ pub struct ReadAhead {
     streams: Vec<Stream>,
     hits: usize,
     misses: usize,
+    has_timed_out: bool,
 }
 
 /// Everything beside the request that a page, and the need to validate it, depend on.
@@ -190,6 +191,7 @@ impl Transaction {
             }
             if let Some((snapshot, read)) = wanted
                 && ahead.misses < ahead.hits + MISSES_MAX
+                && !ahead.has_timed_out
                 && has_memory()
             {
                 let buffer = Buffer {
@@ -213,7 +215,11 @@ impl Transaction {
         for reads in batch {
             let Some(position) = ahead.streams.iter().position(|stream| stream.set == reads.set) else { continue };
             let mut stream = ahead.streams.swap_remove(position);
-            let Ok(Some((page, _))) = tokio::time::timeout_at(deadline, stream.pages.recv()).await else {
+            let Ok(received) = tokio::time::timeout_at(deadline, stream.pages.recv()).await else {
+                *ahead = ReadAhead { has_timed_out: true, ..ReadAhead::default() };
+                return;
+            };
+            let Some((page, _)) = received else {
                 has_missed = true;
                 continue;
             };
@@ -234,8 +240,8 @@ impl Transaction {
         }
     }
 
-    /// The prefetched response to these reads, if it still applies.
-    pub(super) fn take_prefetched(&mut self, at: usize, reads: &[ReadOp]) -> Option<ReadResult> {
+    /// The prefetched response to these reads, if it still applies, and the round trips that it took.
+    pub(super) fn take_prefetched(&mut self, at: usize, reads: &[ReadOp]) -> Option<(ReadResult, u64)> {
         let page = self.parts[at].prefetched.take()?;
         let is_same = self.snapshot_key() == Some(page.snapshot) && reads == std::slice::from_ref(&page.read);
         let part = &mut self.parts[at];
@@ -244,8 +250,7 @@ impl Transaction {
         }
         (part.index, part.was_read) = (part.index.or(page.index), true);
         self.unproven |= page.unproven;
-        self.round_trips += page.round_trips;
-        Some(page.result)
+        Some((page.result, page.round_trips))
     }
 
     /// `None` without a snapshot, or with one that the next read may move.
