@@ -36,8 +36,6 @@ use super::thresholds::{DurableThresholds, Thresholds};
 const ROW_CACHE_SHARE: usize = 4;
 /// Size of the pieces of indexes and filters, in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
-/// Size of the data blocks of `rows`. Smaller blocks slow down scans, and larger ones point reads that miss the cache.
-const ROWS_BLOCK: usize = 8 << 10;
 
 /// The least and the usual size of a file that a compaction makes.
 const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
@@ -283,9 +281,6 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     table.set_metadata_block_size(METADATA_BLOCK);
     table.set_pin_top_level_index_and_filter(true);
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
-    if family == Family::Rows {
-        table.set_block_size(ROWS_BLOCK);
-    }
     if family != Family::History {
         table.set_bloom_filter(10.0, false);
         table.set_whole_key_filtering(true);
