@@ -592,6 +592,7 @@ impl Instance {
                 replica_set_timeout: self.config.replica_set_timeout,
                 deadlock_timeout: self.config.deadlock_timeout,
                 transaction_memory: usize::try_from(self.config.transaction_memory).context("transaction_memory")?,
+                background: Some(self.background.clone()),
                 on_panic: |what| quorate_raft::fatal(what),
                 ..quorate_txn::coordinator::Config::default()
             },
