@@ -1,0 +1,69 @@
+//! Paces the installation of the backlog by the load of its replica set: fast when it is idle, slow when it is busy.
+
+use std::time::Duration;
+
+/// A set is idle when nobody has read or committed in it for so long.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// An idle set installs chunks of so many times the usual size.
+const IDLE_FACTOR: usize = 4;
+/// The rate of transactions is measured over so long.
+const WINDOW: Duration = Duration::from_millis(500);
+/// Transactions per second from which a set is busy.
+const BUSY_RATE: f64 = 100.0;
+/// A busy set installs one chunk in so long, instead of one per tick.
+const BUSY_INTERVAL: Duration = Duration::from_millis(140);
+
+/// A leader's view of its load.
+#[derive(Debug, Default)]
+pub(crate) struct InstallPacing {
+    /// When the window began, and how many transactions had ended by then.
+    window: Option<(Duration, f64)>,
+    is_busy: bool,
+    last_chunk: Duration,
+}
+
+impl InstallPacing {
+    /// Called at every tick, with the number of transactions that have ended so far.
+    pub(super) fn observe(&mut self, now: Duration, ended: f64) {
+        let (began, before) = *self.window.get_or_insert((now, ended));
+        if now >= began + WINDOW {
+            self.is_busy = ended - before >= BUSY_RATE * (now - began).as_secs_f64();
+            self.window = Some((now, ended));
+        }
+    }
+
+    /// The size of the next chunk as a multiple of the usual one, or 0 for none. `used` is when the set was last used,
+    /// and `waiting` the length of the backlog: one that grows is never slowed down.
+    pub(super) fn next_chunk(&mut self, now: Duration, used: Duration, waiting: usize) -> usize {
+        if now >= used + IDLE_AFTER {
+            return IDLE_FACTOR;
+        }
+        if self.is_busy && waiting == 1 && now < self.last_chunk + BUSY_INTERVAL {
+            return 0;
+        }
+        self.last_chunk = now;
+        waiting.min(IDLE_FACTOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The chunks of three seconds of ticks, after two seconds at the same rate of transactions.
+    fn chunks(per_second: u32, waiting: usize) -> usize {
+        let mut pacing = InstallPacing::default();
+        let tick = |number: u32| {
+            let now = Duration::from_millis(50) * number;
+            pacing.observe(now, f64::from(per_second) * now.as_secs_f64());
+            pacing.next_chunk(now, if per_second > 0 { now } else { Duration::ZERO }, waiting)
+        };
+        Vec::from_iter((0..100).map(tick))[40..].iter().sum()
+    }
+
+    #[test]
+    fn the_pace_falls_with_the_load_unless_the_backlog_grows() {
+        assert_eq!([0, 20, 1000].map(|rate| chunks(rate, 1)), [240, 60, 20]);
+        assert_eq!([2, 9].map(|waiting| chunks(1000, waiting)), [120, 240]);
+    }
+}
