@@ -138,12 +138,7 @@ impl Part {
         let (first, batches) = (self.staged, self.writes.take(batch_bytes, stays));
         let keys = || batches.iter().flatten().map(|write| &write.key);
         self.staged += batches.len() as u32;
-        if let (Some(low), Some(high)) = (keys().next().cloned(), keys().next_back().cloned()) {
-            self.staged_keys = Some(match self.staged_keys.take() {
-                None => (low, high),
-                Some((a, b)) => (a.min(low), b.max(high)),
-            });
-        }
+        batches.iter().for_each(|batch| self.staged_keys.get_or_insert_default().add(batch));
         let reads = self.spans.take_points(keys());
         reads.iter().for_each(|span| self.staged_reads.point(span.start.clone()));
         Shipment { link: Arc::clone(&self.link), first, batches, reads }

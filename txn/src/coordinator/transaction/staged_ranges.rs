@@ -1,0 +1,79 @@
+//! The key ranges in which a transaction has staged writes in one set. Reads outside them need not wait for staging.
+//!
+//! Each table and index has a range of its own. One range over all of them would cover the rows that a large change has
+//! yet to read, since the entries of its indexes lie behind them.
+
+use bytes::Bytes;
+
+use crate::protocol::{ReadOp, Write};
+
+/// Keys of one table or index share so many leading bytes.
+const PREFIX_BYTES: usize = 4;
+/// Further keys widen the last range.
+const RANGES_MAX: usize = 16;
+
+/// The lowest and highest key of each range.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StagedRanges(Vec<(Bytes, Bytes)>);
+
+fn prefix(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(PREFIX_BYTES)]
+}
+
+impl StagedRanges {
+    /// Adds writes whose keys ascend.
+    pub(super) fn add(&mut self, writes: &[Write]) {
+        for group in writes.chunk_by(|a, b| prefix(&a.key) == prefix(&b.key)) {
+            let (first, last) = (&group[0].key, &group[group.len() - 1].key);
+            let known = self.0.iter().position(|(low, _)| prefix(low) == prefix(first));
+            // Copies, since a key may be a slice of a large buffer.
+            let (first, last) = (Bytes::copy_from_slice(first), Bytes::copy_from_slice(last));
+            match self.0.get_mut(known.unwrap_or(RANGES_MAX - 1)) {
+                Some((low, high)) => (*low, *high) = (first.min(low.clone()), last.max(high.clone())),
+                None => self.0.push((first, last)),
+            }
+        }
+    }
+
+    /// Whether the key may be staged.
+    pub(super) fn contains(&self, key: &Bytes) -> bool {
+        self.0.iter().any(|(low, high)| low <= key && key <= high)
+    }
+
+    /// Whether the read may cover a staged key.
+    pub(super) fn overlaps(&self, read: &ReadOp) -> bool {
+        match read {
+            ReadOp::Get { key } => self.contains(key),
+            ReadOp::Scan { start, end, .. } => self.0.iter().any(|(low, high)| start <= high && low < end),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::rng::Rng;
+
+    fn key(table: usize, row: usize) -> Bytes {
+        [(table as u32).to_be_bytes(), (row as u32).to_be_bytes()].concat().into()
+    }
+
+    fn write(key: Bytes) -> Write {
+        Write { key, value: None, insert: false }
+    }
+
+    #[test]
+    fn the_rest_of_a_table_stays_outside_and_every_staged_key_inside() {
+        let (mut ranges, random) = (StagedRanges::default(), Rng::new(3));
+        let mut all = Vec::from([key(1, 1), key(1, 5), key(2, 9)].map(write));
+        ranges.add(&all);
+        assert!(ranges.contains(&key(1, 3)) && !ranges.contains(&key(1, 6)));
+        for _ in 0..50 {
+            let mut batch = Vec::from_iter((0..5).map(|_| write(key(random.below(40), random.below(1000)))));
+            batch.sort_by(|a, b| a.key.cmp(&b.key));
+            ranges.add(&batch);
+            all.extend(batch);
+            assert!(all.iter().all(|write| ranges.contains(&write.key)) && ranges.0.len() <= RANGES_MAX);
+        }
+    }
+}
