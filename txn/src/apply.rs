@@ -520,9 +520,11 @@ impl<'a> Applier<'a> {
     /// Installs the writes of one transaction, and gives their keys.
     fn install_all(&mut self, writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, Fatal> {
         self.rows.reserve(writes.len());
-        for LoggedWrite { key, value } in &writes {
-            self.install_uninstalled(key)?;
-            self.install(key, value.as_deref(), VersionHead { deleted: value.is_none(), ..head })?;
+        if !self.install_sorted(&writes, head)? {
+            for LoggedWrite { key, value } in &writes {
+                self.install_uninstalled(key)?;
+                self.install(key, value.as_deref(), VersionHead { deleted: value.is_none(), ..head })?;
+            }
         }
         Ok(writes.into_iter().map(|write| write.key).collect())
     }

@@ -5,6 +5,7 @@
 //! at most once in it. The encoding on the wire is postcard of [`Request`] and [`Response`]; the handshake between
 //! instances checks that both speak the same version.
 
+mod backfill;
 mod epoch;
 mod locks;
 mod search;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use backfill::Backfill;
 pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, Hold, Selection, Standing};
 pub use locks::{LockMode, LockRequest, LockedRow, Waiting};
 pub use search::{Recheck, Search};
@@ -441,6 +443,9 @@ pub enum Operation {
         /// Keys that it does not hold are ignored.
         keys: Vec<Bytes>,
     },
+    /// From feature level 3 on. Any time; answered by [`Reply::Backfilled`], or by [`Reply::Committed`] if an earlier
+    /// copy of it was executed.
+    Backfill(Box<Backfill>),
 }
 
 impl Operation {
@@ -662,6 +667,11 @@ pub enum Reply {
         has_changes: bool,
         /// From where on it has to be asked again.
         resume: Option<Bytes>,
+    },
+    /// To [`Operation::Backfill`].
+    Backfilled {
+        /// The positions of the writes that were not committed, unless their keys had the same values already.
+        left_out: Vec<u32>,
     },
 }
 

@@ -394,6 +394,18 @@ pub trait Transaction: Send {
     /// transaction itself wrote it, else on commit or by a later `put`, which then reports another row than its own. Above
     /// `transaction_memory` what is buffered goes to the replica sets ahead of the commit, and this waits for it.
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;
+    /// Whether [`Self::backfill`] can write entries of this table's indexes.
+    fn can_backfill(&self, table: &Table) -> bool {
+        let _ = table;
+        false
+    }
+    /// Commits entries of an index that is being built, in transactions of their own and without locks. They are
+    /// derived from rows at this transaction's snapshot, and their keys ascend strictly. Returns the entries that were
+    /// left out because others have used their keys (rule 29, bulk backfill). After an error, some may be committed.
+    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
+        let _ = table;
+        Ok(entries.into_iter().map(|(_, entry)| entry).collect())
+    }
     /// A hidden row id for a table without a primary key. Its first two bytes, big endian, are the slot that it lives in.
     fn new_row_id(&mut self) -> [u8; 16];
     /// This transaction's id for `txid_current()`; the transaction then leaves a record for `txid_status()`.

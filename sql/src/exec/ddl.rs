@@ -218,10 +218,15 @@ impl Editor<'_> {
 
     /// All rows of a table, which nobody else changes any more.
     async fn held_rows(&mut self, table: &Table) -> Result<TableRows, Error> {
+        self.hold_rows(table).await?;
+        Ok(TableRows::new(Access::whole_rows(Arc::new(table.clone()))))
+    }
+
+    /// Keeps others from changing the rows of a table.
+    async fn hold_rows(&mut self, table: &Table) -> Result<(), Error> {
         // First, so that the transaction can name a duplicate among new keys, and refuse early what the grid cannot store.
         self.publish().await?;
-        self.transaction.hold_writers(table).await?;
-        Ok(TableRows::new(Access::whole_rows(Arc::new(table.clone()))))
+        self.transaction.hold_writers(table).await
     }
 
     /// A transaction that sees what is committed and that no writer spoils, if that is as good as the own one.

@@ -4,13 +4,19 @@
 //! from before: they are listed without validation, and then, a few at a time, locked, read as they are now, and given their entries. Every step can
 //! be repeated, also by several instances at once, so whoever finds that a [`Build`] stands still goes on with it.
 //!
+//! Where storage allows it, most rows take the [`bulk`] path instead, and only changed rows are locked.
+//!
 //! An outdated index is rebuilt the same way. A replacement with today's semantics is built beside it, so that it keeps
 //! enforcing uniqueness meanwhile and stays as it was if the build fails. At the end it takes over the new entries.
+
+mod bulk;
+mod sorted_run;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+pub(super) use sorted_run::SortedRun;
 
 use super::StatementContext;
 use super::old_rows::of_old_row;

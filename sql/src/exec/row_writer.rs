@@ -310,7 +310,7 @@ impl RowWriter {
                 if is_weak && before.exclusive && index.role != Role::Anchor && self.vacated.len() < KEYS_AT_ONCE {
                     self.vacated.push((before.placement, before.key.clone()));
                 }
-                remove(index, before, transaction).await?;
+                remove(index, before, is_weak, transaction).await?;
             }
             let Some(mut after) = after else { continue };
             if index.timing != Timing::NotDeferrable
@@ -430,12 +430,16 @@ impl RowWriter {
 }
 
 /// While an index is built, an exclusive entry may be that of a duplicate which came since. Removing it would let that one slip past the builder.
-async fn remove(index: &Index, entry: Record, transaction: &mut dyn Transaction) -> Result<(), Error> {
-    if index.building
-        && entry.exclusive
-        && transaction.get(&[(entry.placement, entry.key.clone())], ReadMode::Snapshot).await? != [Some(entry.value)]
-    {
-        return Ok(());
+///
+/// An absent entry is deleted all the same, which tells the builder that its row has changed (rule 29, bulk backfill).
+/// The lock keeps the builder from writing the entry meanwhile, which would fail this transaction.
+async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    if index.building && entry.exclusive {
+        let lock = if is_weak { ReadMode::Claim } else { ReadMode::EXCLUSIVE };
+        let stored = transaction.get(&[(entry.placement, entry.key.clone())], lock).await?;
+        if stored.into_iter().flatten().any(|value| value != entry.value) {
+            return Ok(());
+        }
     }
     transaction.put(entry.placement, entry.key, None, false).await
 }

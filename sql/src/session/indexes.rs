@@ -1,8 +1,11 @@
 //! What a session does about indexes outside its own transaction: it drives builds, and compares indexes with their tables.
 
+mod bulk;
+
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use bulk::{RunEnd, fill_run};
 use bytes::Bytes;
 
 use super::Session;
@@ -129,7 +132,18 @@ async fn fill(
 ) -> Result<bool, Error> {
     let mut reported = Instant::now();
     let mut at_once = ROWS_AT_FIRST;
-    while let Some(mut listing) = persist(timer, || build.listing(&*context.database)).await? {
+    loop {
+        let rows_done = build.rows_done;
+        match Box::pin(fill_run(&mut build, &mut saw, context, timer)).await {
+            Ok(RunEnd::Complete) => return Ok(true),
+            Ok(RunEnd::TakenOver) => return Ok(false),
+            Ok(RunEnd::Advanced) => continue,
+            Ok(RunEnd::Unavailable) => {}
+            // The locking path keeps its progress whatever interrupts it, so it does the next rows.
+            Err(error) if may_be_repeated(&error) => build.rows_done = rows_done,
+            Err(error) => return Err(error),
+        }
+        let Some(mut listing) = persist(timer, || build.listing(&*context.database)).await? else { return Ok(true) };
         for _ in 0..PAGES_OF_A_SNAPSHOT {
             let (rows, from) = match build.list(&mut listing).await {
                 Err(error) if may_be_repeated(&error) => break,
@@ -157,7 +171,6 @@ async fn fill(
         }
         timer.sleep(PAUSE).await;
     }
-    Ok(true)
 }
 
 /// Tries the first of the rows, and adjusts how many those are. Gives the rows that are left.

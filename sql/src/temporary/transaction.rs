@@ -17,7 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::{
     DetachedView, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
-    StatementOptions, Transaction, WriteMark,
+    StatementOptions, StoredRow, Transaction, WriteMark,
 };
 
 /// The most rows of one page of a scan.
@@ -290,6 +290,14 @@ impl Transaction for TemporaryTransaction {
         }
         self.state().current.put(storage_id, &key, value.as_deref());
         Ok(())
+    }
+
+    fn can_backfill(&self, table: &Table) -> bool {
+        !table.is_temporary() && self.inner.can_backfill(table)
+    }
+
+    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
+        self.inner.backfill(table, entries).await
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {

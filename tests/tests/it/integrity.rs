@@ -13,6 +13,8 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
 
+use super::probes::get;
+
 /// Clients at all gateways that run statements without a pause.
 struct Load {
     clients: JoinSet<(Vec<String>, Vec<Failure>)>,
@@ -213,7 +215,7 @@ async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is
             .await
             .unwrap();
     }
-    other.batch("SET statement_timeout = 1000").await.unwrap();
+    other.batch("SET statement_timeout = 200").await.unwrap();
     assert_eq!(other.refused("CREATE INDEX by_n ON t (n)").await, "57014");
     other.batch("RESET statement_timeout").await.unwrap();
     assert_eq!(
@@ -236,6 +238,87 @@ async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is
     load.finish().await;
     let plan = format!("{:?}", other.rows("EXPLAIN SELECT id FROM t WHERE n IN (7, -7)").await);
     assert!(plan.contains("Index only scan on t using by_n"), "{plan}");
+    grid.finish().await;
+}
+
+/// The Raft log entries of all replica sets so far.
+async fn log_entries(address: &str) -> u64 {
+    let metrics = get(address, "/metrics").await.unwrap().1;
+    let applied = metrics.lines().filter(|line| line.starts_with("quorate_element_applied_index{database=\"demo\""));
+    applied.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_and_indexes_are_built_in_bulk_and_beside_writers() {
+    let mut grid = Grid::start().await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    grid.settled().await;
+    let rows = "CREATE TABLE t (id int, n int, u int, tags int[], v text);
+        INSERT INTO t SELECT i, i * 7919 % 40009, i, ARRAY[i % 7, i % 11 + 7] FROM generate_series(1, 40000) i";
+    let [mut session, ..] = sessions_with(&grid, rows).await;
+    for (wrong, code) in [("(NULL)", "23502"), ("(40000)", "23505")] {
+        let added = format!("INSERT INTO t VALUES {wrong}; ALTER TABLE t ADD PRIMARY KEY (id)");
+        assert_eq!(session.refused(&added).await, code);
+    }
+    session.batch("UPDATE t SET v = repeat('x', 100000) WHERE id = 7").await.unwrap();
+    session.batch("ALTER TABLE t ADD PRIMARY KEY (id)").await.unwrap();
+    assert_eq!(session.number("SELECT length(v) + n FROM t WHERE id = 7").await.unwrap(), 100_000 + 7 * 7919 % 40009);
+    assert_eq!(session.refused("CREATE UNIQUE INDEX ON t ((id % 39999))").await, "23505");
+    assert_eq!(session.refused("CREATE INDEX ON t ((1 / (id - 30000)))").await, "22012");
+
+    // Under row locks this takes 80 transactions, each with a prepare and an outcome in three sets.
+    let before = log_entries(&address).await;
+    session.batch("CREATE UNIQUE INDEX ON t (u, id)").await.unwrap();
+    let entries = log_entries(&address).await - before;
+    assert!((12..240).contains(&entries), "{entries} log entries");
+
+    let load = Load::start(&grid, 3, |rng| {
+        let id = rng.random_range(8..40_000);
+        match rng.random_range(0..4) {
+            0 => format!("DELETE FROM t WHERE id = {id}"),
+            1 => format!("INSERT INTO t VALUES ({id}, 0, {id}, '{{3}}') ON CONFLICT (id) DO NOTHING"),
+            _ => format!("UPDATE t SET n = n + 1, u = -u, tags = ARRAY[n] WHERE id = {id}"),
+        }
+    });
+    for index in ["INDEX ON t (n)", "UNIQUE INDEX ON t (u) INCLUDE (n)", "INDEX ON t USING gin (tags) WHERE u > 0"] {
+        load.progress(30).await;
+        session.batch(&format!("CREATE {index}")).await.unwrap();
+    }
+    let (_, failures) = load.finish().await;
+    assert!(failures.iter().all(Failure::is_retryable), "{failures:?}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_delete_in_a_block_waits_for_locks_and_holds_its_rows() {
+    let options = Options { config: "transaction_memory = '1MiB'".to_owned(), ..Options::default() };
+    let grid = Grid::start_with(options).await;
+    let rows = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE INDEX ON t (n);
+        INSERT INTO t SELECT i, i FROM generate_series(1, 15000) i";
+    let [mut deleter, mut holder, mut other] = sessions_with(&grid, rows).await;
+    other.batch("SET lock_timeout = 50").await.unwrap();
+    for (level, end) in [("SERIALIZABLE", "ROLLBACK"), ("REPEATABLE READ", "ROLLBACK"), ("READ COMMITTED", "COMMIT")] {
+        holder.batch("BEGIN; UPDATE t SET n = 0 WHERE id = 14000").await.unwrap();
+        let delete = format!("BEGIN ISOLATION LEVEL {level}; DELETE FROM t WHERE n + 0 > 0");
+        let release = async {
+            eventually("the DELETE locks its first rows", SETTLE, async || {
+                let free = "SELECT count(*) FROM (SELECT FROM t WHERE id <= 30 FOR UPDATE SKIP LOCKED) s";
+                anyhow::ensure!(grid.session(3).number(free).await? < 30, "not yet");
+                Ok(())
+            })
+            .await;
+            holder.batch(end).await.unwrap();
+        };
+        let (deleted, ()) = tokio::join!(deleter.batch(&delete), release);
+        assert!(deleted.is_ok(), "{level}: {deleted:?}");
+        for id in [1, 15_000] {
+            assert_eq!(other.refused(&format!("UPDATE t SET n = 1 WHERE id = {id}")).await, "55P03", "{level}");
+        }
+        assert_eq!(deleter.number("SELECT count(*) FROM t").await.unwrap(), i64::from(end == "COMMIT"), "{level}");
+        deleter.batch(end).await.unwrap();
+    }
+    assert_eq!(other.number("SELECT sum(id) FROM t").await.unwrap(), 14_000);
     grid.finish().await;
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{Applier, Effect, Fatal, Publish, next_key};
 use crate::command::Applied;
-use crate::protocol::{Span, TxnId};
+use crate::protocol::{Span, TxnId, is_system_key};
 use crate::store::LEVEL_OF_BACKLOG;
 use crate::store::backlog::Leftover;
 use crate::store::kv::{Family, KeyRange};
@@ -24,6 +24,9 @@ pub(super) const CHUNK_WRITES: usize = 8192;
 
 /// Every read goes through the list, so with so many transactions in the backlog one has to leave before another comes.
 const BACKLOG_MAX: usize = 32;
+
+/// Fewer writes are not worth an iterator.
+const SORTED_WRITES_MIN: usize = 64;
 
 /// One that is about to be installed.
 struct Version<'a> {
@@ -180,6 +183,29 @@ impl Applier<'_> {
             Version { key: writes[*at].key.clone(), value: (!head.deleted).then_some(value), head }
         });
         self.install_many(&due.collect::<Vec<_>>())
+    }
+
+    /// Installs many ascending writes with one pass over the store. `false` if they have to be installed one by one.
+    pub(super) fn install_sorted(&mut self, writes: &[LoggedWrite], head: VersionHead) -> Result<bool, Fatal> {
+        if writes.len() < SORTED_WRITES_MIN || !writes.is_sorted_by(|a, b| a.key < b.key) {
+            return Ok(false);
+        }
+        let (start, end) = (&writes[0].key, next_key(&writes[writes.len() - 1].key));
+        if self.replicated.backlog.values().any(|left| left.overlaps(start, &end))
+            || (!self.rows.is_empty() && writes.iter().any(|write| self.rows.contains_key(&write.key)))
+        {
+            return Ok(false);
+        }
+        let versions = writes.iter().map(|LoggedWrite { key, value }| Version {
+            key: key.clone(),
+            value: value.as_deref(),
+            head: VersionHead { deleted: value.is_none(), ..head },
+        });
+        let versions: Vec<_> = versions.collect();
+        // A system row, such as the progress of a restore, lies too far from the others for one iterator.
+        let (system, rows) = versions.split_at(versions.partition_point(|version| is_system_key(&version.key)));
+        self.install_many(system)?;
+        self.install_many(rows).map(|()| true)
     }
 
     /// [`Applier::install`] for keys that this batch has not written.

@@ -1,8 +1,10 @@
 //! Making indexes and filling them.
 
 use super::Editor;
+use crate::cancel::yield_now;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, admit_key};
 use crate::error::{Error, SqlState};
+use crate::exec::index_build::SortedRun;
 use crate::exec::old_rows::of_old_row;
 use crate::parse::TableName;
 use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
@@ -188,14 +190,19 @@ impl Editor<'_> {
         }
         let context = self.context.for_table(table, &self.context.catalog)?.into_owned();
         let bound = context.binder().bound_index(table, index)?;
-        let mut rows = self.held_rows(table).await?;
+        let (mut rows, mut run) = (self.held_rows(table).await?, SortedRun::default());
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
                 for entry in bound.entries(table, &Scope::of(&context), &found.key, &found.row)? {
-                    self.transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?;
+                    run.push(entry.placement, &entry.key, &entry.value, entry.exclusive);
                 }
             }
+            if run.is_full() {
+                self.write_run(&mut run).await?;
+            }
+            yield_now().await;
         }
+        self.write_run(&mut run).await?;
         if index.timing == Timing::NotDeferrable {
             return Ok(());
         }

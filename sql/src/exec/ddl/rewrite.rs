@@ -3,14 +3,38 @@
 use std::sync::Arc;
 
 use super::Editor;
-use crate::catalog::{Successor, Table};
+use crate::cancel::yield_now;
+use crate::catalog::{Column, Successor, Table};
 use crate::error::Error;
 use crate::exec::Build;
 use crate::exec::evaluate::StoredEvaluator;
+use crate::exec::index_build::SortedRun;
 use crate::exec::old_rows::of_old_row;
 use crate::exec::row_writer::{KeyCheck, RowWriter};
+use crate::key;
+use crate::plan::access::codec;
 use crate::plan::expression::Expr;
+use crate::storage::{Placement, Scan, StoredRow};
 use crate::value::Value;
+
+/// Shorter rows are within the size limit under any key.
+const SHORT_ROW_BYTES: usize = 64 << 10;
+
+/// Whether the stored rows of `old` are valid in `new` as they are, unless a column of the new primary key is NULL.
+fn only_gains_key(old: &Table, new: &Table) -> bool {
+    let is_same = |(at, (old, column)): (usize, (&Column, &Column))| {
+        old.missing.is_none()
+            && (old.id, column.id) == (at, at)
+            && (old.not_null || !column.not_null || new.key_columns().contains(&at))
+    };
+    old.primary_key.is_none()
+        && new.primary_key.is_some()
+        && new.indexes.is_empty()
+        && old.parent.is_some() == new.parent.is_some()
+        && old.layout == new.layout
+        && new.layout.len() == new.columns.len()
+        && old.columns.iter().zip(&new.columns).enumerate().all(is_same)
+}
 
 impl Editor<'_> {
     /// Leaves a table without rows, and so all its indexes complete.
@@ -37,7 +61,12 @@ impl Editor<'_> {
         self.context.binder().target(Arc::new(table.clone()))?;
         table.checks.retain(|check| check.valid);
         table.foreign_keys.clear();
-        Box::pin(self.copy_rows(&old, &table, changed)).await.map_err(|error| of_old_row(&table, error))
+        let copied = if changed.is_empty() && only_gains_key(&old, &table) {
+            Box::pin(self.rekey_rows(&old, &table)).await
+        } else {
+            Box::pin(self.copy_rows(&old, &table, changed)).await
+        };
+        copied.map_err(|error| of_old_row(&table, error))
     }
 
     /// Leaves the rewrite of one column to a [`Build`], after which the table is `new`.
@@ -58,6 +87,45 @@ impl Editor<'_> {
     pub(super) async fn begin_build(&mut self, table: u32, index: u32) -> Result<(), Error> {
         let process_id = self.context.identity.process_id;
         self.build.insert(Build { table, index, process_id, rows_done: 0, from: None }).write(self.transaction).await
+    }
+
+    /// Writes the records of a run in key order, and leaves it empty.
+    pub(super) async fn write_run(&mut self, run: &mut SortedRun) -> Result<(), Error> {
+        while let Some(chunk) = run.next_chunk() {
+            for record in chunk {
+                self.transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?;
+            }
+            yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Copies the stored rows in the order of their new primary key, and decodes only that key.
+    async fn rekey_rows(&mut self, old: &Table, new: &Table) -> Result<(), Error> {
+        let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
+        let mut writer = RowWriter::new(as_owner.binder().target(Arc::new(new.clone()))?, KeyCheck::Storage);
+        let (codec, mut run, mut values) = (codec(old), SortedRun::default(), Vec::new());
+        self.hold_rows(old).await?;
+        let mut pages = Scan::of_all(old, old.storage_id).pages();
+        while let Some(page) = pages.next(self.transaction).await? {
+            for StoredRow { value, .. } in page {
+                values.clear();
+                codec.decode_columns(&value, new.key_columns(), &mut values)?;
+                if value.len() > SHORT_ROW_BYTES || values.iter().any(Value::is_null) {
+                    writer.change(None, Some(&mut codec.decode(&value)?), &as_owner, self.transaction).await?;
+                    continue;
+                }
+                let key = key::encode_key(new.storage_id, &values)?;
+                key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", new.name))?;
+                run.push(Placement::of_key(new, &key)?, &key, &value, true);
+            }
+            if run.is_full() {
+                self.write_run(&mut run).await?;
+            }
+            yield_now().await;
+        }
+        self.write_run(&mut run).await?;
+        writer.finish(&as_owner, self.transaction).await
     }
 
     async fn copy_rows(&mut self, old: &Table, new: &Table, changed: &[(usize, Expr)]) -> Result<(), Error> {

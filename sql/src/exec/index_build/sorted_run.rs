@@ -1,0 +1,157 @@
+//! A bounded run of rows or index entries, which come in any order and leave in key order.
+//!
+//! Stores take ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their write
+//! buffers are appended to. A table that exceeds one run is written in several, so nothing is spilled to disk.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+
+use crate::key::STORAGE_ID_LENGTH;
+use crate::plan::target::Record;
+use crate::storage::Placement;
+
+/// A run takes at most this share of the instance's memory, within these bounds.
+const MEMORY_SHARE: usize = 10;
+const RUN_BYTES: (usize, usize) = (1 << 20, 256 << 20);
+/// Keys and values are packed into blocks of this size.
+const BLOCK_BYTES: usize = 256 << 10;
+/// Bounds of a chunk.
+const CHUNK_RECORDS: usize = 24 << 10;
+const CHUNK_BYTES: usize = 3 << 20;
+
+/// One record, whose key and value lie in a block.
+struct Item {
+    /// The beginning of the key after its storage id, which decides most comparisons.
+    prefix: [u64; 2],
+    block: u32,
+    start: u32,
+    key_length: u32,
+    value_length: u32,
+    placement: Placement,
+    exclusive: bool,
+}
+
+/// The records of one storage id.
+#[derive(Default)]
+pub(in crate::exec) struct SortedRun {
+    items: Vec<Item>,
+    blocks: Vec<Bytes>,
+    open: Vec<u8>,
+    bytes: usize,
+    /// The items before this position have been returned.
+    taken: usize,
+    /// Descending positions. No item before one of them is greater than an item from there on.
+    partitions: Vec<usize>,
+}
+
+impl SortedRun {
+    pub(in crate::exec) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Whether it should be emptied before more is added: also earlier if others need the memory.
+    pub(in crate::exec) fn is_full(&self) -> bool {
+        let (least, most) = RUN_BYTES;
+        self.bytes >= (quorate_budget::limit() / MEMORY_SHARE).clamp(least, most)
+            || (self.bytes >= least && quorate_budget::admit(self.bytes).is_err())
+    }
+
+    /// Adds a record. All must be added before the first is taken.
+    pub(in crate::exec) fn push(&mut self, placement: Placement, key: &[u8], value: &[u8], exclusive: bool) {
+        let length = key.len() + value.len();
+        if self.open.len() + length > self.open.capacity() {
+            self.close_block();
+            self.open.reserve_exact(length.max(BLOCK_BYTES));
+            self.bytes += self.open.capacity();
+        }
+        let (mut prefix, rest) = ([0; 16], &key[STORAGE_ID_LENGTH..]);
+        prefix[..rest.len().min(16)].copy_from_slice(&rest[..rest.len().min(16)]);
+        let prefix = u128::from_be_bytes(prefix);
+        let narrow = |number: usize| u32::try_from(number).expect("a run is far below 4 GiB");
+        self.items.push(Item {
+            prefix: [(prefix >> 64) as u64, prefix as u64],
+            block: narrow(self.blocks.len()),
+            start: narrow(self.open.len()),
+            key_length: narrow(key.len()),
+            value_length: narrow(value.len()),
+            placement,
+            exclusive,
+        });
+        self.open.extend_from_slice(key);
+        self.open.extend_from_slice(value);
+        self.bytes += size_of::<Item>();
+    }
+
+    fn close_block(&mut self) {
+        if !self.open.is_empty() {
+            self.blocks.push(std::mem::take(&mut self.open).into());
+        }
+    }
+
+    /// The next records in key order. At the end it returns `None`, and is empty again.
+    ///
+    /// Each call sorts only as much as it returns, so that no call blocks its thread for long.
+    pub(in crate::exec) fn next_chunk(&mut self) -> Option<Vec<Record>> {
+        if self.taken == self.items.len() {
+            *self = SortedRun::default();
+            return None;
+        }
+        self.close_block();
+        let SortedRun { items, blocks, partitions, taken, bytes, .. } = self;
+        let key = |item: &Item| &blocks[item.block as usize][item.start as usize..][..item.key_length as usize];
+        let order = |a: &Item, b: &Item| -> Ordering { a.prefix.cmp(&b.prefix).then_with(|| key(a).cmp(key(b))) };
+        let most = (CHUNK_BYTES / (*bytes / items.len())).clamp(1, CHUNK_RECORDS);
+        let mut end = partitions.pop().unwrap_or(items.len());
+        while end - *taken > most {
+            partitions.push(end);
+            let half = (end - *taken).div_ceil(most) / 2 * most;
+            items[*taken..end].select_nth_unstable_by(half, order);
+            end = *taken + half;
+        }
+        let chunk = &mut items[std::mem::replace(taken, end)..end];
+        chunk.sort_unstable_by(order);
+        // One buffer per chunk, so that a chunk in flight does not keep the whole run in memory.
+        let mut packed = Vec::with_capacity(chunk.iter().map(|it| (it.key_length + it.value_length) as usize).sum());
+        for item in &*chunk {
+            let record = &blocks[item.block as usize][item.start as usize..];
+            packed.extend_from_slice(&record[..(item.key_length + item.value_length) as usize]);
+        }
+        let mut packed = Bytes::from(packed);
+        let record = |item: &Item| Record {
+            placement: item.placement,
+            key: packed.split_to(item.key_length as usize),
+            value: packed.split_to(item.value_length as usize),
+            exclusive: item.exclusive,
+        };
+        Some(chunk.iter().map(record).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn records_leave_in_key_order_in_bounded_chunks() {
+        let (mut random, mut run) = (StdRng::seed_from_u64(1), SortedRun::default());
+        for (count, value_length) in [(0, 0), (1, 0), (4 * CHUNK_RECORDS + 7, 3), (40, BLOCK_BYTES + 1)] {
+            let mut expected = Vec::new();
+            for _ in 0..count {
+                // Few distinct bytes, so that keys repeat, are prefixes of each other, and differ only far behind.
+                let tail = Vec::from_iter((0..random.random_range(0..24)).map(|_| u8::from(random.random_bool(0.1))));
+                let (key, value) = ([&[0, 0, 4, 0], &tail[..]].concat(), vec![tail.len() as u8; value_length]);
+                let (placement, exclusive) = (Placement::Slot(tail.len() as u16), tail.len() > 9);
+                run.push(placement, &key, &value, exclusive);
+                expected.push(Record { placement, key: key.into(), value: value.into(), exclusive });
+            }
+            expected.sort_by(|a, b| a.key.cmp(&b.key));
+            let chunks = Vec::from_iter(std::iter::from_fn(|| run.next_chunk()));
+            assert!(chunks.iter().all(|chunk| chunk.len() <= CHUNK_RECORDS.min(CHUNK_BYTES / value_length.max(1))));
+            assert!(chunks.concat() == expected, "{count} records");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Sends index entries that were derived from a transaction's snapshot to their sets (rule 29, bulk backfill).
+//!
+//! Each batch is a transaction of its own, in one set. Sending it again is harmless, so nobody has to find out what
+//! became of a lost one.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_budget::Charge;
+use tokio::task::JoinSet;
+
+use super::Transaction;
+use crate::clock::Timestamp;
+use crate::coordinator::error::{RetryCause, TxnError};
+use crate::coordinator::link::SetLink;
+use crate::coordinator::shared::{Backoff, Shared, unexpected};
+use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
+
+/// Bounds of one batch. Its apply delays the set's other commits by a few milliseconds.
+const BATCH_WRITES: usize = 4096;
+const BATCH_BYTES: usize = 512 << 10;
+/// A guard that has just been written may not be applied everywhere yet.
+const ATTEMPTS_MAX: usize = 6;
+
+impl Transaction {
+    /// Commits the writes of each set, which ascend, all at the same time. Returns those that were left out because
+    /// their keys are or were in use, or because they exceed a batch. Fails if the key of `guard` has another value.
+    /// Needs feature level 3.
+    pub async fn backfill(
+        &self,
+        guard: (Bytes, Bytes),
+        by_set: impl IntoIterator<Item = (SetId, Vec<Write>)>,
+    ) -> Result<Vec<Write>, TxnError> {
+        let snapshot = self.snapshot.ok_or_else(|| TxnError::Fatal("a backfill needs a snapshot".into()))?;
+        let (mut tasks, mut left_out) = (JoinSet::new(), Vec::new());
+        for (set, mut writes) in by_set {
+            left_out.extend(writes.extract_if(.., |write| size(write) > BATCH_BYTES));
+            for writes in batches(writes) {
+                let (shared, link, guard) = (Arc::clone(&self.shared), self.shared.link(set), guard.clone());
+                tasks
+                    .spawn(Charge::current().drive(async move { send(&shared, &link, snapshot, guard, writes).await }));
+            }
+        }
+        while let Some(sent) = tasks.join_next().await {
+            left_out.extend(sent.map_err(|ended| TxnError::Fatal(format!("a backfill has ended: {ended}")))??);
+        }
+        Ok(left_out)
+    }
+}
+
+fn size(write: &Write) -> usize {
+    write.key.len() + write.value.as_ref().map_or(0, Bytes::len)
+}
+
+/// Splits writes into batches of about equal length.
+fn batches(writes: Vec<Write>) -> Vec<Vec<Write>> {
+    let length = writes.len().div_ceil(writes.len().div_ceil(BATCH_WRITES).max(1));
+    let (mut batches, mut bytes) = (Vec::<Vec<Write>>::new(), 0);
+    for write in writes {
+        bytes += size(&write);
+        match batches.last_mut().filter(|batch| batch.len() < length && bytes <= BATCH_BYTES) {
+            Some(batch) => batch.push(write),
+            None => {
+                bytes = size(&write);
+                batches.push(vec![write]);
+            }
+        }
+    }
+    batches
+}
+
+async fn send(
+    shared: &Shared,
+    link: &SetLink,
+    snapshot: Timestamp,
+    guard: (Bytes, Bytes),
+    writes: Vec<Write>,
+) -> Result<Vec<Write>, TxnError> {
+    let (mut backoff, writes) = (Backoff::new(), Arc::new(writes));
+    for _ in 0..ATTEMPTS_MAX {
+        let id = shared.ids.begin();
+        let request = Backfill { txn: id.txn(), snapshot, guard: guard.clone(), writes: Arc::clone(&writes) };
+        match shared.ask(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
+            Ok(Reply::Backfilled { left_out }) => {
+                let left_out: Option<_> = left_out.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
+                return left_out.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
+            }
+            // The first response was lost, and with it the list. The next attempt finds the committed entries equal.
+            Ok(Reply::Committed(_)) => {}
+            Ok(other) => return Err(unexpected("Backfilled", &other)),
+            Err(TxnError::Retry { cause, .. }) if cause != RetryCause::SnapshotTooOld => backoff.pause().await,
+            Err(error) => return Err(error),
+        }
+    }
+    Err(TxnError::conflict())
+}

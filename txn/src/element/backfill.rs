@@ -1,0 +1,209 @@
+//! Bulk backfill at the leader (rule 29): commits index entries whose keys have no version, and reports the others.
+//!
+//! A writer that changes a row during the build leaves a version, if only a deletion, under the row's old entry key. An
+//! entry whose key has no version therefore still belongs to its row. A backfill gives way to every other transaction,
+//! and a transaction that meets one in flight waits for it instead of failing.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::ReplicaSet;
+use super::commit::{Ends, answer, bytes_of};
+use super::locks::OUTCOME_PATIENCE;
+use super::read::{check_reasonable, leader};
+use super::state::{State, Wait, Woken};
+use super::validate::{Claim, Purpose};
+use crate::apply::next_key;
+use crate::clock::Timestamp;
+use crate::command::{Applied, Command};
+use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, TxnId, Write};
+use crate::store::kv::Family;
+use crate::store::record::{LoggedWrite, VersionHead};
+use crate::traits::Proposal;
+
+/// The store is read again this often if the leader's memory no longer reaches back to the previous reading.
+const ROUNDS_MAX: usize = 8;
+/// Far more than are ever in flight.
+const REMEMBERED: usize = 256;
+
+/// The latest backfills that a leader has proposed, with their timestamps.
+#[derive(Debug, Default)]
+pub(crate) struct Backfills(VecDeque<(TxnId, Timestamp)>);
+
+impl Backfills {
+    fn add(&mut self, txn: TxnId, at: Timestamp) {
+        self.0.truncate(REMEMBERED - 1);
+        self.0.push_front((txn, at));
+    }
+
+    fn proposed_at(&self, txn: TxnId) -> Option<Timestamp> {
+        self.0.iter().find(|(known, _)| *known == txn).map(|(_, at)| *at)
+    }
+}
+
+/// The state of the key of one write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyState {
+    /// It has no version, and nobody claims it.
+    Unused,
+    /// It has the value of the write already.
+    Equal,
+    Used,
+}
+
+/// The outcome of one round under the mutex.
+enum Round {
+    Proposed(Timestamp, Proposal),
+    NothingToWrite,
+    Frozen,
+    Stale,
+}
+
+impl ReplicaSet {
+    /// See [`crate::protocol::Operation::Backfill`].
+    pub(super) async fn backfill(&self, request: &Backfill) -> Result<Reply, Failure> {
+        check_reasonable(request.snapshot)?;
+        let Backfill { txn, writes, .. } = request;
+        if writes.is_empty() || bytes_of(writes) > COMMIT_BYTES_MAX || !writes.is_sorted_by(|a, b| a.key < b.key) {
+            let limit = format!("a backfill needs ascending keys, and between 1 and {COMMIT_BYTES_MAX} bytes");
+            return Err(Failure::Refused(Refusal::Limit(limit)));
+        }
+        let term = self.leading()?.term;
+        match self.once(term, *txn, Ends::Always, self.filter_and_commit(term, request)).await {
+            // Nobody needs the outcome. The gateway tries again with another transaction.
+            Err(Failure::Unknown) => Err(Failure::Refused(Refusal::Aborted)),
+            result => result,
+        }
+    }
+
+    async fn filter_and_commit(&self, term: Term, request: &Backfill) -> Result<Reply, Failure> {
+        let (txn, (guard, expected)) = (request.txn, &request.guard);
+        if let Some(applied) = self.recorded(txn)? {
+            return answer(applied);
+        }
+        let reads = [Span::key(guard.clone())];
+        for _ in 0..ROUNDS_MAX {
+            let (logged, staged_changes) = self.leading_state().map(|state| (state.logged, state.staged_changes))?;
+            if self.store.newest(guard).map_err(|error| self.fatal(error))?.value.as_ref() != Some(expected) {
+                return Err(Failure::Refused(Refusal::Conflict { key: Some(guard.clone()), with: None }));
+            }
+            let mut keys = self.stored_states(&request.writes)?;
+            let claim =
+                Claim { txn: Some(txn), snapshot: logged, reads: &reads, writes: &[], purpose: Purpose::Committing };
+            let propose = |state: &mut State| self.propose_unused(state, request, &claim, staged_changes, &mut keys);
+            match self.validate_then(Some(term), &claim, propose)? {
+                Round::Proposed(at, proposal) => match self.applied_claim(term, txn, at, proposal).await? {
+                    Applied::Ended(Outcome::Committed(_)) => {}
+                    other => return answer(other),
+                },
+                Round::NothingToWrite => {}
+                Round::Frozen => {
+                    self.wait_for_thaw().await?;
+                    continue;
+                }
+                Round::Stale => continue,
+            }
+            let used = (0..).zip(keys).filter(|(_, key)| *key == KeyState::Used);
+            return Ok(Reply::Backfilled { left_out: used.map(|(at, _)| at).collect() });
+        }
+        Err(Failure::Refused(Refusal::Conflict { key: None, with: None }))
+    }
+
+    /// Looks in `staged` first and then in `rows`, the order in which versions move (rule 24, staged write visibility).
+    fn stored_states(&self, writes: &[Write]) -> Result<Vec<KeyState>, Failure> {
+        let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
+        let (kv, mut states) = (self.store.kv(), vec![KeyState::Unused; keys.len()]);
+        kv.get_many(Family::Staged, &keys, &mut |at, _| states[at] = KeyState::Used)
+            .map_err(|error| self.fatal(error))?;
+        kv.get_many(Family::Rows, &keys, &mut |at, version| {
+            let value = VersionHead::split(version).filter(|(head, _)| !head.deleted).map(|(_, value)| value);
+            let is_equal = states[at] == KeyState::Unused && value.is_some() && value == writes[at].value.as_deref();
+            states[at] = if is_equal { KeyState::Equal } else { KeyState::Used };
+        })
+        .map_err(|error| self.fatal(error))?;
+        Ok(states)
+    }
+
+    /// Adds the leader's memory to `keys`, which the store has shown as of the claim's snapshot, and proposes the rest.
+    fn propose_unused(
+        &self,
+        state: &mut State,
+        Backfill { txn, snapshot, writes, .. }: &Backfill,
+        claim: &Claim<'_>,
+        staged_changes: u64,
+        keys: &mut [KeyState],
+    ) -> Result<Round, Failure> {
+        if let Some(refusal) = state.is_late(*txn) {
+            return Err(Failure::Refused(refusal));
+        }
+        // Only now: compaction may have dropped deletions while the store was read.
+        if *snapshot < state.garbage.max(state.revoked) {
+            return Err(Failure::Refused(Refusal::SnapshotTooOld));
+        }
+        if leader(state).freezes.hold_up(self.now()) {
+            return Ok(Round::Frozen);
+        }
+        let (first, last) = (&writes[0].key, &writes[writes.len() - 1].key);
+        let span = Span::range(first.clone(), next_key(last));
+        let may_be_staged = state.staged_changes != staged_changes
+            && state.staged.values().any(|staged| staged.first <= *last && *first <= staged.last);
+        let Some(changed) = state.recent.keys_since(&span, claim.snapshot).filter(|_| !may_be_staged) else {
+            return Ok(Round::Stale);
+        };
+        let mut claimed: Vec<Span> = changed.into_iter().map(Span::key).collect();
+        let State { leader: Some(leader), intents, .. } = state else { unreachable!("only a leader validates") };
+        for claims in [&*intents, &leader.flight_claims] {
+            claimed.extend(claims.writers_in(&span).map(|owned| Span::key(owned.key)));
+            claimed.extend(claims.reads_within(first, last, *txn).into_iter().map(|(read, _)| read));
+        }
+        let staging = leader.flight_staged.values().flat_map(|batch| batch.iter());
+        claimed.extend(staging.filter(|write| span.contains(&write.key)).map(|write| Span::key(write.key.clone())));
+        for span in claimed {
+            let from = writes.partition_point(|write| write.key < span.start);
+            let count = writes[from..].partition_point(|write| span.contains(&write.key));
+            keys[from..from + count].fill(KeyState::Used);
+        }
+        let mut logged = Vec::with_capacity(writes.len());
+        for (write, key) in writes.iter().zip(keys).filter(|(_, key)| **key == KeyState::Unused) {
+            if leader.locks.forbids(&write.key, *txn).or_else(|| leader.fences.forbids(&write.key, *txn)).is_some() {
+                *key = KeyState::Used;
+            } else {
+                logged.push(LoggedWrite { key: write.key.clone(), value: write.value.clone() });
+            }
+        }
+        if logged.is_empty() {
+            return Ok(Round::NothingToWrite);
+        }
+        let (log, claims): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
+        let at = leader.assign(&self.clock, claim.snapshot.max(*snapshot));
+        leader.demand = self.now();
+        leader.flight_claims.add(*txn, at, claims, claim.reads);
+        leader.backfills.add(*txn, at);
+        Ok(Round::Proposed(at, leader.propose(log, at, Command::Commit { txn: *txn, writes: logged }, Some(*txn))))
+    }
+
+    /// [`ReplicaSet::validate_then`], after the backfills in the way are applied. They wait for nobody, so this cannot
+    /// deadlock.
+    pub(super) async fn validate_past_backfills<T>(
+        &self,
+        term: Option<Term>,
+        claim: &Claim<'_>,
+        mut then: impl FnMut(&mut State) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut awaited = Timestamp::ZERO;
+        loop {
+            let (key, other) = match self.validate_then(term, claim, &mut then) {
+                Err(Failure::Refused(Refusal::Conflict { key, with: Some(other) })) => (key, other),
+                result => return result,
+            };
+            let Some(at) = self.leading()?.backfills.proposed_at(other).filter(|at| *at > awaited) else {
+                return Err(Failure::Refused(Refusal::Conflict { key, with: Some(other) }));
+            };
+            if Box::pin(self.wait(Wait::Settled(at), self.now() + OUTCOME_PATIENCE)).await? == Woken::Late {
+                return Err(Failure::Refused(Refusal::Conflict { key, with: Some(other) }));
+            }
+            awaited = at;
+        }
+    }
+}

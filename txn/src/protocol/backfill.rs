@@ -1,0 +1,22 @@
+//! The request that loads index entries without locks (rule 29, bulk backfill).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{TxnId, Write};
+use crate::clock::Timestamp;
+
+/// Commits those of the writes whose keys nobody else has written or is about to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backfill {
+    /// A transaction that does nothing else.
+    pub txn: TxnId,
+    /// The snapshot that the writes were derived from. The set must still have every deletion after it.
+    pub snapshot: Timestamp,
+    /// A key, and the value that it must have for anything to be written.
+    pub guard: (Bytes, Bytes),
+    /// In strictly ascending order of their keys.
+    pub writes: Arc<Vec<Write>>,
+}
