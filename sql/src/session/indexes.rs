@@ -29,6 +29,8 @@ const PAGES_OF_A_SNAPSHOT: usize = 64;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// So many transactions during one step show that others are writing. The builder then rests for as long as it has worked.
 const BUSY: u64 = 5;
+/// A failed run loses all its work, so after so many in a row the build keeps to row locks.
+const FAILED_RUNS_MAX: usize = 3;
 /// Before a step that has lost a race is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -131,16 +133,24 @@ async fn fill(
     timer: &dyn Timer,
 ) -> Result<bool, Error> {
     let mut reported = Instant::now();
-    let mut at_once = ROWS_AT_FIRST;
+    let (mut at_once, mut failed_runs) = (ROWS_AT_FIRST, 0);
     loop {
         let rows_done = build.rows_done;
-        match Box::pin(fill_run(&mut build, &mut saw, context, timer)).await {
+        let run = if failed_runs < FAILED_RUNS_MAX {
+            Box::pin(fill_run(&mut build, &mut saw, context, timer)).await
+        } else {
+            Ok(RunEnd::Unavailable)
+        };
+        match run {
             Ok(RunEnd::Complete) => return Ok(true),
             Ok(RunEnd::TakenOver) => return Ok(false),
-            Ok(RunEnd::Advanced) => continue,
+            Ok(RunEnd::Advanced) => {
+                failed_runs = 0;
+                continue;
+            }
             Ok(RunEnd::Unavailable) => {}
             // The locking path keeps its progress whatever interrupts it, so it does the next rows.
-            Err(error) if may_be_repeated(&error) => build.rows_done = rows_done,
+            Err(error) if may_be_repeated(&error) => (build.rows_done, failed_runs) = (rows_done, failed_runs + 1),
             Err(error) => return Err(error),
         }
         let Some(mut listing) = persist(timer, || build.listing(&*context.database)).await? else { return Ok(true) };

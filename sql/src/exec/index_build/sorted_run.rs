@@ -14,6 +14,8 @@ use crate::storage::Placement;
 /// A run takes at most this share of the instance's memory, within these bounds.
 const MEMORY_SHARE: usize = 10;
 const RUN_BYTES: (usize, usize) = (1 << 20, 256 << 20);
+/// Bounds the first partitioning, which does not yield. A page more still fits without doubling the list of items.
+const RUN_RECORDS: usize = (1 << 20) - (16 << 10);
 /// Keys and values are packed into blocks of this size.
 const BLOCK_BYTES: usize = 256 << 10;
 /// Bounds of a chunk.
@@ -54,6 +56,7 @@ impl SortedRun {
     pub(in crate::exec) fn is_full(&self) -> bool {
         let (least, most) = RUN_BYTES;
         self.bytes >= (quorate_budget::limit() / MEMORY_SHARE).clamp(least, most)
+            || self.items.len() >= RUN_RECORDS
             || (self.bytes >= least && quorate_budget::admit(self.bytes).is_err())
     }
 
@@ -91,7 +94,7 @@ impl SortedRun {
 
     /// The next records in key order. At the end it returns `None`, and is empty again.
     ///
-    /// Each call sorts only as much as it returns, so that no call blocks its thread for long.
+    /// Each call sorts only as much as it returns, and partitions the rest as far as that needs.
     pub(in crate::exec) fn next_chunk(&mut self) -> Option<Vec<Record>> {
         if self.taken == self.items.len() {
             *self = SortedRun::default();
