@@ -7,6 +7,7 @@
 //! every copy shows the change or none does, and until the outcome is known the read keeps DDL from preparing. A
 //! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
 
+mod backfill;
 mod ddl;
 mod id_set;
 mod isolation;
@@ -27,7 +28,7 @@ use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{
     DetachedView, Durability, Extents, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode,
-    Scan, ScanCursor, ScanPage, StatementOptions, Transaction, WriteMark,
+    Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
 };
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -620,6 +621,14 @@ impl Transaction for SessionTransaction {
             Placement::Slot(slot) => self.put_in_slot(slot, key, value, insert).await.map(|set| self.writes_in(set)),
             Placement::AllSlots => Err(Error::internal("a row is written to one slot or to every set")),
         }
+    }
+
+    fn can_backfill(&self, table: &Table) -> bool {
+        self.has_plain_routing(table)
+    }
+
+    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
+        self.load_entries(table, entries).await
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {

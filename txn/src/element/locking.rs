@@ -71,9 +71,12 @@ impl ReplicaSet {
             safe = self.safe_within(request.at, Some(&spans)).await?;
         }
         let staged = self.state.lock().staged.get(&txn).map(|staged| staged.first.clone()..=staged.last.clone());
-        let mut rows = Vec::with_capacity(request.keys.len());
+        let (mut rows, one_by_one) = match self.read_locked_rows(request)? {
+            Some(rows) => (rows, &[][..]),
+            None => (Vec::with_capacity(request.keys.len()), &request.keys[..]),
+        };
         let mut bytes = 0;
-        for key in &request.keys {
+        for key in one_by_one {
             if bytes >= ANSWER_BYTES {
                 break;
             }
@@ -100,6 +103,8 @@ impl ReplicaSet {
         gives_way: bool,
     ) -> Result<(), Failure> {
         let (patience, since) = (&request.patience, self.now());
+        let taken = self.lock_leading_keys(txn, request, keys)?;
+        let (keys, holds_locks) = (&keys[taken..], patience.holds_locks || (gives_way && taken > 0));
         // Whoever has locked a key as well as staged it is waited for in the key's queue.
         let (unlocked, staged): (Vec<Span>, _) = {
             let mut state = self.leading_state()?;
@@ -110,7 +115,7 @@ impl ReplicaSet {
             )
         };
         self.wait_for_stagers(txn, &unlocked, patience).await?;
-        let mut waiting = *patience;
+        let mut waiting = Patience { holds_locks, ..*patience };
         for key in keys {
             let mut looked_at = staged;
             let acquired = loop {

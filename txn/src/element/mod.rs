@@ -8,6 +8,8 @@
 //! What may fail and how: a refused or lost request is an answer ([`Failure`]); an error of the store is reported to
 //! [`Options::on_fatal`], for it means that the process must end.
 
+mod backfill;
+mod bulk_locks;
 mod claims;
 mod commit;
 mod cut;
@@ -18,6 +20,7 @@ mod epochs;
 mod going_back;
 mod handover;
 pub mod holdings;
+mod install_pacing;
 mod journal;
 mod locking;
 mod locks;
@@ -515,6 +518,7 @@ impl ReplicaSet {
                 Box::pin(self.commit(commit::Part { term, txn, sent, snapshot, reads, writes, prepare })).await
             }
             Operation::Stage { term, txn, batch, writes } => Box::pin(self.stage(term, txn, sent, batch, writes)).await,
+            Operation::Backfill(request) => Box::pin(self.backfill(&request)).await,
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
             Operation::Validate { txn, snapshot, spans, raise_to, proof } => {

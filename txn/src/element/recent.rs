@@ -15,6 +15,9 @@ use crate::protocol::{Span, TxnId};
 /// Up to so many newer commits, a span is compared with each of them; beyond, it is looked up by key.
 const WALK_MAX: usize = 256;
 
+/// After so many spans with the same snapshot, the index pays off even for few commits.
+const WALKS_MAX: usize = 128;
+
 #[derive(Debug)]
 pub(crate) struct Recent {
     /// Nothing is known of commits at or below.
@@ -25,11 +28,13 @@ pub(crate) struct Recent {
     keys: BTreeMap<Bytes, (Timestamp, TxnId)>,
     indexed: Range<usize>,
     len_max: usize,
+    /// The snapshot of the latest spans, and their number.
+    asked: (Timestamp, usize),
 }
 
 impl Recent {
     pub(crate) fn new(floor: Timestamp, len_max: usize) -> Self {
-        Recent { floor, order: VecDeque::new(), keys: BTreeMap::new(), indexed: 0..0, len_max }
+        Recent { floor, order: VecDeque::new(), keys: BTreeMap::new(), indexed: 0..0, len_max, asked: (floor, 0) }
     }
 
     pub(crate) fn floor(&self) -> Timestamp {
@@ -62,7 +67,8 @@ impl Recent {
     pub(crate) fn changed_since(&mut self, span: &Span, snapshot: Timestamp) -> Option<(Bytes, TxnId)> {
         assert!(snapshot >= self.floor, "below the floor only the store knows");
         let is_few = self.order.iter().nth_back(WALK_MAX).is_none_or(|(at, ..)| *at <= snapshot);
-        if is_few {
+        self.asked = (snapshot, if self.asked.0 == snapshot { self.asked.1 + 1 } else { 1 });
+        if is_few && self.asked.1 <= WALKS_MAX {
             let mut newer = self.order.iter().rev().take_while(|(at, ..)| *at > snapshot);
             return newer.find(|(.., key)| span.contains(key)).map(|(_, txn, key)| (key.clone(), *txn));
         }

@@ -52,7 +52,7 @@ impl ReplicaSet {
         let claim =
             Claim { txn: Some(txn), snapshot: Timestamp::ZERO, reads: &[], writes: &writes, purpose: Purpose::Staging };
         self.wait_for_predecessors(txn, sent, &claim).await?;
-        let proposal = self.validate_then(Some(term), &claim, |state| {
+        let proposal = self.validate_past_backfills(Some(term), &claim, |state| {
             if let Some(refusal) = state.is_late(txn) {
                 return Err(Failure::Refused(refusal));
             }
@@ -67,7 +67,7 @@ impl ReplicaSet {
             leader.flight_staged.insert(txn, Arc::clone(&writes));
             Ok((at, leader.propose(log, at, command, Some(txn))))
         });
-        match proposal {
+        match proposal.await {
             Ok((at, proposal)) => {
                 let applied = self.applied_claim(term, txn, at, proposal).await?;
                 if applied == Applied::Done

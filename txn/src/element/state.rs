@@ -10,10 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::backfill::Backfills;
 use super::claims::Claims;
 use super::cut::Freezes;
 use super::decided::{self, Stamps};
 use super::handover::Admission;
+use super::install_pacing::InstallPacing;
 use super::journal::Journal;
 use super::locks::LockTable;
 use super::recent::Recent;
@@ -136,6 +138,8 @@ pub(crate) struct Leader {
     pub(crate) watermarks_logged: Duration,
     /// The timestamp under which a chunk of the backlog was last proposed.
     pub(crate) install_proposal: Timestamp,
+    pub(crate) install_pacing: InstallPacing,
+    pub(crate) backfills: Backfills,
     /// When another feature level was last proposed.
     pub(crate) raised: Option<Duration>,
     /// When another view was.
@@ -369,6 +373,8 @@ impl State {
             oldest: None,
             watermarks_logged: now,
             install_proposal: Timestamp::ZERO,
+            install_pacing: InstallPacing::default(),
+            backfills: Backfills::default(),
             raised: None,
             succeeded: None,
             resolving: BTreeMap::new(),

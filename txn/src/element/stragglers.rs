@@ -24,7 +24,7 @@ impl ReplicaSet {
     ) -> Result<T, Failure> {
         let (mut since, mut ended) = (None, None);
         loop {
-            let refusal = match self.validate_then(term, claim, &mut then) {
+            let refusal = match self.validate_past_backfills(term, claim, &mut then).await {
                 Err(Failure::Refused(refusal)) => refusal,
                 result => return result,
             };

@@ -20,9 +20,8 @@ const DEMAND_LASTS: Duration = Duration::from_secs(10);
 /// Gateways that were silent for so long no longer hold back garbage collection, and are forgotten.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// For about so long a chunk of the backlog keeps apply from others: once for each transaction in it, [`HURRY_MAX`] times at most.
+/// A chunk of the usual size delays other applies for about so long. See [`super::install_pacing`] for larger ones.
 const INSTALL_TIME: Duration = Duration::from_millis(5);
-const HURRY_MAX: usize = 4;
 
 /// However slow the machine is, a chunk has so many writes.
 const INSTALL_WRITES_LEAST: u32 = 128;
@@ -166,14 +165,17 @@ impl ReplicaSet {
         drop(leader.propose(log, at, Command::Raise { level }, None));
     }
 
-    /// One chunk at a time, so that nobody waits behind more; a larger one when the backlog grows.
+    /// One chunk at a time, so that nobody waits behind more; a larger one when the backlog grows or the set is idle.
     fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
-        let (Some(leader), Some(backlog)) = (&mut state.leader, self.store.backlog()) else { return };
+        let Some(leader) = &mut state.leader else { return };
+        leader.install_pacing.observe(now, state.ended);
+        let Some(backlog) = self.store.backlog() else { return };
         if backlog.len() == 1 && now < state.backlog_grew + self.options.install_rest {
             return;
         }
         let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_LEAST);
-        let writes = pace.saturating_mul(backlog.len().min(HURRY_MAX) as u32).min(self.options.install_writes);
+        let size = leader.install_pacing.next_chunk(now, leader.demand, backlog.len());
+        let writes = pace.saturating_mul(size as u32).min(self.options.install_writes);
         // Without room for the older versions of its rows, a transaction waits until nobody can ask for them.
         let is_short = self.is_short_of_room.load(Ordering::Relaxed);
         let next =

@@ -132,11 +132,16 @@ impl Transaction {
     ) -> Result<(), TxnError> {
         self.writable()?;
         let at = self.part(set);
-        if self.staging.is_some() && self.parts[at].staged > 0 {
+        let staged = self.parts[at].staged_keys.as_ref().filter(|_| self.staging.is_some());
+        if staged.is_some_and(|staged| keys.iter().any(|key| staged.contains(key))) {
             Box::pin(self.await_staging()).await?;
         }
-        let response = self.ask_for_keys(at, keys, how).await?;
-        self.record_locked(at, keys, how, response, values).await
+        let response = self.ask_for_keys(at, keys, how).await;
+        if response.is_err() {
+            // A refused batch ends the transaction at its leader, and is the error to report.
+            Box::pin(self.await_staging()).await?;
+        }
+        self.record_locked(at, keys, how, response?, values).await
     }
 
     /// Moves the snapshot up to the rows of a response, adds their keys to the read set, and appends their values.

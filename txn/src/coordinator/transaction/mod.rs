@@ -5,6 +5,7 @@
 //! [`TxnError::Duplicate`] over a write of its own, [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
 //! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
 
+mod backfill;
 mod batch;
 mod commit;
 mod fetch;
@@ -16,6 +17,7 @@ mod omission;
 mod read;
 mod read_ahead;
 mod savepoint;
+mod staged_ranges;
 mod validate;
 mod view;
 mod write;
@@ -24,7 +26,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
@@ -133,8 +134,7 @@ struct Part {
     held: lock_sets::HeldRows,
     /// Batches staged.
     staged: u32,
-    /// Lowest and highest key staged.
-    staged_keys: Option<(Bytes, Bytes)>,
+    staged_keys: Option<staged_ranges::StagedRanges>,
     /// See [`ReadCounters::sets`].
     was_read: bool,
     /// A page that was read ahead, on its way to the next read.

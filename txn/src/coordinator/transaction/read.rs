@@ -110,14 +110,7 @@ impl<'a> SetRequest<'a> {
 impl Part {
     /// Whether the reads may cover a write that this transaction has staged.
     pub(super) fn has_staged(&self, reads: &[ReadOp]) -> bool {
-        self.staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| covers(keys, read)))
-    }
-}
-
-fn covers((low, high): &(Bytes, Bytes), read: &ReadOp) -> bool {
-    match read {
-        ReadOp::Get { key } => low <= key && key <= high,
-        ReadOp::Scan { start, end, .. } => start <= high && low < end,
+        self.staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| keys.overlaps(read)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod apply;
 mod backlog;
+mod bulk;
 mod decided;
 mod discard;
 mod doubt;
