@@ -19,7 +19,7 @@ from peers import BenchmarkError, Connection
 
 WORKLOAD = Path(__file__).parent.parent / "forum.sql"
 FULL_SCANS = 2
-TARGET_MEAN, TARGET_WORST = 4, 10
+TARGET_MEAN, TARGET_WORST = 3, 10
 MIN_RUNS, MAX_RUNS = 3, 500
 
 

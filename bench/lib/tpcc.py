@@ -2,6 +2,7 @@
 
 The clients have no think time, so the figures are not comparable with published TPC-C results. Both servers get the
 same schema, and Quorate gets no ANALYZE. On running servers, the tables tpcc_* are replaced, and stay after the run.
+The target applies to clients on all instances.
 """
 
 import argparse
@@ -52,7 +53,13 @@ def parse_arguments() -> argparse.Namespace:
         default="read committed",
         help="default: read committed",
     )
-    parser.add_argument("--all-gateways", action="store_true", help="spread the clients over Quorate's instances")
+    gateways = parser.add_mutually_exclusive_group()
+    gateways.add_argument(
+        "--all-gateways", action="store_true", default=True, help="spread the clients over all instances (default)"
+    )
+    gateways.add_argument(
+        "--one-gateway", action="store_false", dest="all_gateways", help="connect all clients to the first instance"
+    )
     parser.add_argument("--distribute", action="store_true", help="also run Quorate with tables hashed by warehouse")
     parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
     return parser.parse_args()
@@ -127,7 +134,9 @@ def main() -> bool:
         for subject, clients in runs:
             check(subject, size, clients)
     ratio = subjects[1].throughput / subjects[0].throughput
-    print(f"Throughput with the unmodified schema: {ratio:.2f} (at least {TARGET}: {peers.verdict(ratio >= TARGET)})")
+    clients_on = "all instances" if arguments.all_gateways and len(quorate.urls) > 1 else "one instance"
+    verdict = peers.verdict(ratio >= TARGET)
+    print(f"Throughput with the unmodified schema, clients on {clients_on}: {ratio:.2f} (at least {TARGET}: {verdict})")
     return ratio >= TARGET
 
 
