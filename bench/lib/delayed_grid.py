@@ -2,10 +2,15 @@
 
 import asyncio
 import contextlib
+import socket
+import statistics
 import threading
+import time
 
 from local_grid import LocalGrid
 from servers import free_ports
+
+ECHOES = 41
 
 
 class DelayProxies:
@@ -46,6 +51,22 @@ class DelayProxies:
                     await writer.drain()
 
         await asyncio.gather(receive(), send())
+
+    def echo_time(self, one_way: float) -> float:
+        """Sets the delay, and returns the median seconds that a byte takes through a proxy and back."""
+        self.one_way = one_way
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            proxy = asyncio.run_coroutine_threadsafe(self.listen(0, server.getsockname()[1]), self.loop).result()
+            self.listeners.append(proxy)
+            with socket.create_connection(proxy.sockets[0].getsockname()) as near, server.accept()[0] as far:
+                times = []
+                for _ in range(ECHOES):
+                    start = time.perf_counter()
+                    near.sendall(b"x")
+                    far.sendall(far.recv(1))
+                    near.recv(1)
+                    times.append(time.perf_counter() - start)
+        return statistics.median(times)
 
     def close(self) -> None:
         for listener in self.listeners:

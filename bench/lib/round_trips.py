@@ -1,7 +1,8 @@
 """Counts the sequential round trips of six statements, and the CPU time of an index read with 3 and 48 replica sets.
 
 Three instances are connected through proxies that delay every byte. One client sends literal values, without
-contention. A count is the median latency with the delay, less the median without it, divided by the round-trip time.
+contention. A count is the median latency with the delay, less the median without it, divided by the time that the
+delay adds to one round trip through such a proxy. That time is measured, because the proxies' timers run late.
 """
 
 import argparse
@@ -29,7 +30,7 @@ INSERT INTO parent SELECT i, 'name ' || i FROM generate_series(1, {PARENTS}) i;
 INSERT INTO child SELECT i, (i + 2) / 3, 'note' FROM generate_series(1, {3 * PARENTS}) i;
 ANALYZE
 """
-# The timers of the proxies make a count slightly too high.
+# Medians of a few runs vary, and work that overlaps a delay does not count.
 TOLERANCE = 0.4
 FEW_SETS, MANY_SETS, TARGET_CPU_RATIO = 3, 48, 4
 
@@ -104,15 +105,17 @@ def count_round_trips(arguments: argparse.Namespace) -> bool:
         cleanup.callback(grid.stop)
         grid.start(arguments.replica_sets)
         peer, keys, rtt, met = load(grid), itertools.count(1), arguments.rtt / 1000, True
+        added = grid.proxies.echo_time(rtt / 2) - grid.proxies.echo_time(0)
         connections = [cleanup.enter_context(peer.connect(level)) for level in LEVELS]
 
         def latency(workload: Workload, connection: Connection, one_way: float) -> float:
             grid.proxies.one_way = one_way
             return statistics.median(workload.run(connection, next(keys)) for _ in range(arguments.runs))
 
+        print(f"A delay of {arguments.rtt} ms adds {added * 1000:.1f} ms to a round trip.\n")
         print("| Round trips | SERIALIZABLE | READ COMMITTED | Target |\n|---|--:|--:|--:|")
         for workload in WORKLOADS:
-            counts = [(latency(workload, it, rtt / 2) - latency(workload, it, 0)) / rtt for it in connections]
+            counts = [(latency(workload, it, rtt / 2) - latency(workload, it, 0)) / added for it in connections]
             is_met = max(counts) <= workload.target + TOLERANCE
             met &= is_met
             columns = " | ".join(f"{count:.1f}" for count in counts)
