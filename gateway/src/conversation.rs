@@ -59,6 +59,8 @@ pub struct Conversation {
     pub(crate) io: Io,
     pub(crate) session: Session,
     pub(crate) portals: Portals,
+    /// The number of coming statements that [`Conversation::look_ahead`] has returned already.
+    pub(crate) looked_ahead: usize,
     member: Arc<Member>,
     metrics: Arc<Metrics>,
     pace: Arc<Pace>,
@@ -84,6 +86,7 @@ impl Conversation {
             io,
             session,
             portals: Portals::default(),
+            looked_ahead: 0,
             member,
             metrics,
             pace,
@@ -299,6 +302,9 @@ impl Conversation {
         self.member.set_status(status);
         if status == TransactionStatus::Idle {
             self.portals.clear();
+        }
+        if status != TransactionStatus::InBlock {
+            self.looked_ahead = 0;
         }
         self.session.rest();
         for (name, value) in self.session.parameter_changes() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{CommandTag, Execution, Prepared, RowStream, TransactionStatus, parameter_type};
+use quorate_sql::session::{CommandTag, Execution, Prepared, RowStream, Session, TransactionStatus, parameter_type};
 use quorate_sql::types::Type;
 use quorate_sql::value::Value;
 
@@ -109,27 +109,7 @@ impl Conversation {
         let body = message::in_utf8(body, 2, self.charset())?;
         let mut bind = Bind::decode(&body)?;
         let statement = self.session.statement_to_bind(bind.statement)?;
-        let types = statement.parameter_types();
-        if bind.parameter_count != types.len() {
-            return Err(violation(format!(
-                "bind message supplies {} parameters, but prepared statement \"{}\" requires {}",
-                bind.parameter_count,
-                bind.statement,
-                types.len()
-            ))
-            .into());
-        }
-        let mut parameters = Vec::with_capacity(types.len());
-        for (at, ty) in types.iter().enumerate() {
-            let value = match bind.parameter()? {
-                None => Value::Null,
-                Some(bytes) => {
-                    values::decode(bytes, ty, bind.parameter_formats.is_binary(at), self.session.format_settings())
-                        .map_err(|error| in_parameter(error, at))?
-                }
-            };
-            parameters.push(value);
-        }
+        let parameters = decode_parameters(&mut bind, &statement, &self.session)?;
         let portal = bind.portal;
         let formats = bind.result_formats(statement.columns().map(<[_]>::len))?;
         if !portal.is_empty() {
@@ -214,7 +194,13 @@ impl Conversation {
                 // A client that wants no rows may say so by a limit; what gives none is complete all the same.
                 let complete = limit.is_none() || portal.statement.columns().is_none();
                 let then_sync = complete && self.io.sync_follows();
-                match self.io.drive(self.session.execute(&portal.statement, parameters, then_sync)).await? {
+                let (statement, following) = (&portal.statement, self.look_ahead(&portal.statement));
+                let execution = if following.is_empty() {
+                    self.io.drive(self.session.execute(statement, parameters, then_sync)).await?
+                } else {
+                    self.io.drive(self.session.execute_pipelined(statement, parameters, then_sync, following)).await?
+                };
+                match execution {
                     Execution::Rows(mut rows) => {
                         if limit.is_some() {
                             self.io.drive(rows.fetch_all(&mut self.session)).await?;
@@ -294,6 +280,33 @@ impl Conversation {
         reply::close_complete(&mut self.io.output);
         Ok(())
     }
+}
+
+/// Reads the parameters of a Bind.
+pub(crate) fn decode_parameters(
+    bind: &mut Bind<'_>,
+    statement: &Prepared,
+    session: &Session,
+) -> Result<Vec<Value>, Error> {
+    let types = statement.parameter_types();
+    if bind.parameter_count != types.len() {
+        return Err(violation(format!(
+            "bind message supplies {} parameters, but prepared statement \"{}\" requires {}",
+            bind.parameter_count,
+            bind.statement,
+            types.len()
+        )));
+    }
+    let mut parameters = Vec::with_capacity(types.len());
+    for (at, ty) in types.iter().enumerate() {
+        let value = match bind.parameter()? {
+            None => Value::Null,
+            Some(bytes) => values::decode(bytes, ty, bind.parameter_formats.is_binary(at), session.format_settings())
+                .map_err(|error| in_parameter(error, at))?,
+        };
+        parameters.push(value);
+    }
+    Ok(parameters)
 }
 
 /// Says which parameter could not be read.

@@ -128,6 +128,11 @@ impl Io {
         !self.input.is_empty()
     }
 
+    /// The bytes that were received and not yet taken as messages.
+    pub(crate) fn unread(&self) -> &[u8] {
+        &self.input
+    }
+
     /// A Sync has been received already and is next.
     pub fn sync_follows(&self) -> bool {
         message::sync_follows(&self.input)

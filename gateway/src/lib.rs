@@ -47,6 +47,7 @@ pub mod message;
 pub mod metrics;
 mod openings;
 mod operators;
+mod pipeline;
 pub mod registry;
 pub mod reply;
 mod scram;

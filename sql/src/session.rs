@@ -23,6 +23,7 @@ mod indexes;
 mod losses;
 mod others;
 mod parameters;
+mod pipeline;
 mod prepared;
 mod repeat;
 mod roles;
@@ -45,6 +46,7 @@ pub use crate::coordination::Notification;
 pub use crate::value::Row;
 pub use activity::Watcher;
 pub use api::{CopyFormat, Environment, TransactionStatus};
+pub use pipeline::PipelinedStatement;
 pub use prepared::Prepared;
 pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};
@@ -103,6 +105,8 @@ pub struct Session {
     cursors: HashMap<String, Cursor>,
     /// What runs is one of several statements of a simple query, which are a block of their own.
     several: bool,
+    /// The statements that are pipelined behind the running one.
+    following: Option<Arc<[PipelinedStatement]>>,
     cache: Cache,
     notices: Vec<Notice>,
 }
@@ -144,6 +148,7 @@ impl Session {
             statements: HashMap::new(),
             cursors: HashMap::new(),
             several: false,
+            following: None,
             cache: Cache::default(),
             notices: Vec::new(),
         })

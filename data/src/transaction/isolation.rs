@@ -32,6 +32,11 @@ pub(super) struct WeakIsolation {
     pub(super) caught_up: Vec<SetId>,
     /// The last set in which the running statement has locked rows.
     pub(super) locked_in: Option<SetId>,
+    /// The number of coming statements that may check their catalog rows as of the response that locked their rows
+    /// ahead. A newer catalog or a retry needs a newer response.
+    pub(super) locked_ahead: usize,
+    /// The running statement is one INSERT, UPDATE or DELETE without other effects.
+    pub(super) is_plain_change: bool,
     /// The catalog may be newer than the transaction's snapshot.
     pub(super) has_adopted: bool,
     /// `pending` and `compares_map` when the statement began.
@@ -82,13 +87,15 @@ impl SessionTransaction {
                 statement_cut: cut,
                 caught_up: Vec::new(),
                 locked_in: None,
+                locked_ahead: 0,
+                is_plain_change: false,
                 has_adopted: false,
                 before,
             }));
         }
         let Some(weak) = &mut self.weak else { return };
         weak.caught_up.clear();
-        (weak.locked_in, weak.statement_cut) = (None, cut);
+        (weak.locked_in, weak.statement_cut, weak.is_plain_change) = (None, cut, false);
         (weak.alone, weak.locks_tables, weak.before) = (alone, locks_tables, (self.pending.clone(), self.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
             weak.read_view = ReadView::new(&mut self.txn, cut);
@@ -120,7 +127,7 @@ impl SessionTransaction {
         }
         self.read_from.take_if(|_| has_moved);
         if let Some(weak) = &mut self.weak {
-            weak.has_adopted = true;
+            (weak.has_adopted, weak.locked_ahead) = (true, 0);
             weak.caught_up.clear();
         }
         true
@@ -206,10 +213,20 @@ impl SessionTransaction {
         }
     }
 
+    /// Whether a conflict at the commit only causes a retry that no client can tell from the first attempt. That holds
+    /// for an autocommit change by key even after a lock wait, since it has no view that the retry would replace.
+    pub(super) fn is_retried_unseen(&self) -> bool {
+        self.is_first_attempt
+            && self.weak.as_ref().is_some_and(|weak| {
+                weak.isolation == Isolation::ReadCommitted && weak.is_plain_change && !weak.read_view.view.has_begun()
+            })
+    }
+
     /// Advances the snapshot before a range read that the commit depends on, which must not be older than the
     /// statement. An optimistic statement has waited for no lock, so it can be retried if its snapshot is too old.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
-        let Some(weak) = self.weak.as_ref().filter(|_| self.optimistic.is_none()) else { return Ok(()) };
+        let may_be_behind = self.optimistic.is_some() || self.is_retried_unseen();
+        let Some(weak) = self.weak.as_ref().filter(|_| !may_be_behind) else { return Ok(()) };
         let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
         Box::pin(self.txn.catch_up_with(&behind)).await.map_err(self.fail())?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.extend(&behind));
@@ -271,6 +288,7 @@ impl SessionTransaction {
         if self.optimistic.is_some() {
             return Err(Error::retry("could not serialize access due to concurrent update"));
         }
+        weak.locked_ahead = 0;
         (self.pending, self.compares_map) = weak.before.clone();
         self.expected.clear();
         self.compare_pending().await?;

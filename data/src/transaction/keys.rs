@@ -33,6 +33,8 @@ impl SessionTransaction {
         }
         match mode {
             ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
+            // The statement has removed these unique keys. A rival's lock on one would only make it retry.
+            ReadMode::Claim if self.is_retried_unseen() && self.has_deleted(keys) => return Ok(vec![None; keys.len()]),
             ReadMode::Claim if self.weak.is_some() || (self.repeats && self.queues) => {
                 return Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false)).await;
             }
@@ -73,6 +75,13 @@ impl SessionTransaction {
             }
         }
         Ok(values)
+    }
+
+    /// Whether the write buffer holds a deletion of each key.
+    fn has_deleted(&self, keys: &[(Placement, Bytes)]) -> bool {
+        keys.iter().all(|(placement, key)| {
+            matches!(placement, Placement::Slot(slot) if self.txn.deletes(self.known.map.owner(*slot), key))
+        })
     }
 
     /// Groups the positions of the keys by the set to ask.
@@ -144,7 +153,7 @@ impl SessionTransaction {
         next: &[(Placement, Bytes)],
     ) -> Result<(), Error> {
         let is_read_committed = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted);
-        if !is_read_committed || self.optimistic.is_some() || keys.is_empty() || next.len() > HELD_ROWS_MAX {
+        if !is_read_committed || self.optimistic.is_some() || next.len() > HELD_ROWS_MAX {
             return self.get_keys(keys, ReadMode::EXCLUSIVE).await.map(drop);
         }
         // A statement that may have waited must not become optimistic.
@@ -159,6 +168,28 @@ impl SessionTransaction {
         }
         self.lock_batch(&batch, LockMode::Exclusive, IfHeld::Wait, true).await?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        Ok(())
+    }
+
+    /// Locks the rows of the running statement and of those pipelined behind it, one each, as far as they are free.
+    pub(super) async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)]) -> Result<(), Error> {
+        // At REPEATABLE READ, each lock response is checked against the view.
+        let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);
+        if is_repeatable {
+            return Ok(());
+        }
+        self.relies_on_map().await;
+        let with_set = |(placement, key): &(Placement, Bytes)| match placement {
+            Placement::Slot(slot) if !self.is_closed(*slot) => Some((self.known.map.owner(*slot), key.clone())),
+            _ => None,
+        };
+        let keys: Vec<(SetId, Bytes)> = keys.iter().map_while(with_set).take(HELD_ROWS_MAX).collect();
+        if keys.len() < 2 {
+            return Ok(());
+        }
+        let locked = self.txn.lock_ahead(&keys).await.map_err(self.fail())?;
+        keys[..locked].iter().for_each(|(set, _)| self.writes_in(*set));
+        self.weak.iter_mut().for_each(|weak| weak.locked_ahead = locked);
         Ok(())
     }
 
@@ -184,7 +215,10 @@ impl SessionTransaction {
         batch.iter().for_each(|(set, _)| self.writes_in(*set));
         let locked = locked.and_then(|locked| validated.map(|()| locked)).map_err(self.fail())?;
         if let Some(weak) = &mut self.weak {
-            weak.locked_in = locked.asked.or(weak.locked_in);
+            // The client had sent this statement before its row was locked, so that response is new enough for it.
+            let ahead = batch.last().filter(|_| weak.locked_ahead > 0).map(|(set, _)| *set);
+            weak.locked_ahead = weak.locked_ahead.saturating_sub(1);
+            weak.locked_in = locked.asked.or(ahead).or(weak.locked_in);
         }
         Ok(locked.values)
     }

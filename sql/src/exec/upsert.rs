@@ -173,7 +173,11 @@ impl<'a> Upserter<'a> {
                 arbiters.push(its);
             }
         }
-        if updates { transaction.lock_before(&in_the_way, &keys_of(arbiters)).await } else { Ok(()) }
+        match updates {
+            true if in_the_way.is_empty() => transaction.get(&[], ReadMode::EXCLUSIVE).await.map(drop),
+            true => transaction.lock_before(&in_the_way, &keys_of(arbiters)).await,
+            false => Ok(()),
+        }
     }
 
     async fn locked_row(

@@ -83,8 +83,13 @@ impl Compiled {
         }
     }
 
+    /// The plan at hand, which may be outdated.
+    pub(super) fn last_plan(&self) -> Option<Arc<Plan>> {
+        self.plan.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(plan, _)| plan.clone())
+    }
+
     /// The plan at hand, if it holds under `catalog` and `path`.
-    fn fitting(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
+    pub(super) fn fitting(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
         let kept = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
         kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.fits(catalog, path)).cloned()
     }

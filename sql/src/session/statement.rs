@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::losses::partial_notice;
 use super::parameters::decoded;
+use super::pipeline::{PipelinedStatement, lock_ahead};
 use super::prepared::Compiled;
 use super::repeat::repeatably;
 use super::savepoints::ends_transaction;
@@ -68,6 +69,8 @@ pub(super) struct Surroundings {
     /// The number of the savepoint that it may make for itself.
     pub(super) savepoint: u64,
     pub(super) remembered: Arc<Remembered>,
+    /// The statements that are pipelined behind it.
+    following: Option<Arc<[PipelinedStatement]>>,
 }
 
 impl Surroundings {
@@ -122,6 +125,7 @@ impl Session {
             is_cursor: false,
             repeated: false,
             savepoint: self.savepoints_made(),
+            following: self.following.clone(),
             remembered: self.remembered.clone(),
         }
     }
@@ -383,6 +387,9 @@ async fn work(
 ) -> Result<Attempted, Error> {
     let mut notices = Vec::new();
     let mut run = plan(compiled, parameters, surroundings, open).await?;
+    if let Some(following) = surroundings.following.as_ref().filter(|_| !surroundings.repeated) {
+        Box::pin(lock_ahead(&run, following, &mut *open.transaction)).await?;
+    }
     if run.plan.effects.may_wait || surroundings.settings.isolation() == Isolation::ReadCommitted {
         return Box::pin(repeatably(run, compiled, parameters, surroundings, open, hold)).await;
     }

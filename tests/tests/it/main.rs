@@ -55,6 +55,7 @@ mod parallel_reads;
 mod partial;
 mod partial_in_doubt;
 mod pgbench;
+mod pipelines;
 mod probes;
 mod psql;
 mod pushdown;

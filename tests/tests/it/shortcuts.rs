@@ -221,3 +221,26 @@ async fn a_statement_with_a_stale_view_is_retried_without_waiting_for_its_rows()
     holder.batch("COMMIT").await.unwrap();
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cascade_that_locks_first_takes_no_more_round_trips_at_read_committed() {
+    let grid = Grid::start().await;
+    let mut session = grid.session(1);
+    let schema = "CREATE TABLE p (id int PRIMARY KEY, name int UNIQUE); \
+        CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p ON DELETE CASCADE); CREATE INDEX ON c (p); \
+        INSERT INTO p SELECT g, g FROM generate_series(0, 39) g; \
+        INSERT INTO c SELECT g, g / 5 FROM generate_series(0, 199) g";
+    session.batch(schema).await.unwrap();
+    let mut least = [u64::MAX; 2];
+    for round in 0..20 {
+        let level = ["serializable", "read committed"][round % 2];
+        session.batch(&format!("SET default_transaction_isolation = '{level}'")).await.unwrap();
+        // Only a statement that names one row skips its lock.
+        let explain = format!("EXPLAIN (ANALYZE, FORMAT JSON) DELETE FROM p WHERE id IN ({round}, {})", round + 20);
+        let plan: serde_json::Value = serde_json::from_str(&session.value(&explain).await.unwrap()).unwrap();
+        least[round % 2] = least[round % 2].min(plan[0]["Round Trips"].as_u64().unwrap());
+    }
+    assert_eq!(least, [3, 3], "lock the parents, find the children, lock them");
+    assert_eq!(session.number("SELECT count(*) FROM c").await.unwrap(), 0);
+    grid.finish().await;
+}

@@ -38,11 +38,14 @@ impl SpanSet {
 
     /// False only if no span contains any of the keys. Many spans are not searched.
     pub(crate) fn may_contain_any<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
-        keys.any(|key| {
-            self.spans.len() > SPANS_SEARCHED_MAX
-                || self.spans.iter().any(|span| span.contains(key))
-                || self.searches.iter().any(|search| search.start <= *key && *key < search.end)
-        })
+        keys.any(|key| self.may_contain(key, SPANS_SEARCHED_MAX))
+    }
+
+    /// Whether the key was read. Beyond `searched_max` spans, any key may have been.
+    pub(crate) fn may_contain(&self, key: &Bytes, searched_max: usize) -> bool {
+        self.spans.len() > searched_max
+            || self.spans.iter().any(|span| span.contains(key))
+            || self.searches.iter().any(|search| search.start <= *key && *key < search.end)
     }
 
     /// Whether validating the set takes one small message and little work.

@@ -35,11 +35,25 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     let batch: Vec<_> = keys.chunk_by(|a, b| place(*a).0 == place(*b).0).map(of_set).collect();
     let mode = if rng.chance(80) { LockMode::Exclusive } else { LockMode::Unlocked };
     let if_held = if rng.chance(80) { IfHeld::Wait } else { IfHeld::Abort };
+    if mode == LockMode::Exclusive && if_held == IfHeld::Wait && keys.len() > 1 && rng.chance(40) {
+        return lock_pipelined(session, keys).await;
+    }
     let values = session.txn.lock_sets(&batch, mode, if_held).await?.values;
     for (key, value) in keys.iter().zip(values.into_iter().flatten()) {
         session.saw(*key, writer_of(value.as_ref()));
     }
     Ok(if mode == LockMode::Exclusive { keys } else { Vec::new() })
+}
+
+/// Locks the keys one by one, like pipelined statements, after the free ones were locked ahead.
+async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key>, TxnError> {
+    session.txn.lock_ahead(&Vec::from_iter(keys.iter().map(|key| place(*key)))).await?;
+    for key in &keys {
+        let (set, bytes) = place(*key);
+        let locked = session.txn.lock_sets(&[(set, vec![bytes])], LockMode::Exclusive, IfHeld::Wait).await?;
+        session.saw(*key, writer_of(locked.values[0][0].as_ref()));
+    }
+    Ok(keys)
 }
 
 fn shuffled_sets(world: &World) -> Vec<SetId> {

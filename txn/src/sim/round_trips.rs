@@ -228,3 +228,51 @@ fn free_rows_of_any_number_of_sets_are_locked_in_one_round_trip() {
         });
     }
 }
+
+/// The keys of so many pipelined statements, which go round the sets.
+fn pipeline(statements: u32) -> Vec<(SetId, Bytes)> {
+    (0..statements).map(|number| (number % 3 + 1, Bytes::from(format!("row {number}")))).collect()
+}
+
+async fn lock_one(txn: &mut Transaction, (set, key): &(SetId, Bytes), if_held: IfHeld) -> Result<(), TxnError> {
+    txn.lock_sets(&[(*set, vec![key.clone()])], LockMode::Exclusive, if_held).await.map(drop)
+}
+
+#[test]
+fn pipelined_statements_lock_64_rows_in_one_round_trip() {
+    super::runtime().block_on(async {
+        let grid = Grid::start(3, true).await;
+        for (statements, rounds) in [(10, 1), (64, 1), (600, 10)] {
+            let updates = grid.cost(async |txn| {
+                for keys in pipeline(statements).chunks(64) {
+                    assert_eq!(txn.lock_ahead(keys).await?, keys.len());
+                    for key in keys {
+                        lock_one(txn, key, IfHeld::Wait).await?;
+                        txn.put(key.0, key.1.clone(), Some(Bytes::from("value")), false).await?;
+                    }
+                }
+                Ok(())
+            });
+            assert_eq!(updates.await, (rounds + 1, 3 * rounds as usize + 3), "{statements} statements");
+        }
+    });
+}
+
+/// Otherwise a transaction would wait for a row while it holds later ones, which could cause a deadlock.
+#[test]
+fn rows_behind_a_held_row_are_not_kept_and_earlier_locks_are_not_lost() {
+    super::runtime().block_on(async {
+        let (grid, keys) = (Grid::start(3, true).await, pipeline(9));
+        let begin = || grid.coordinator.begin(Options { queues: true, batches: true, ..Options::default() });
+        let (mut holder, mut pipelined) = (begin(), begin());
+        lock_one(&mut holder, &keys[4], IfHeld::Wait).await.unwrap();
+        lock_one(&mut pipelined, &keys[6], IfHeld::Wait).await.unwrap();
+        pipelined.lock_sets(&[(keys[8].0, vec![keys[8].1.clone()])], LockMode::Shared, IfHeld::Wait).await.unwrap();
+        assert_eq!(pipelined.lock_ahead(&keys).await.unwrap(), 4);
+        let mut free = Vec::new();
+        for (number, key) in keys.iter().enumerate() {
+            free.extend(lock_one(&mut begin(), key, IfHeld::Abort).await.is_ok().then_some(number));
+        }
+        assert_eq!(free, [5, 7]);
+    });
+}

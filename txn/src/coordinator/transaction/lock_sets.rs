@@ -61,8 +61,15 @@ impl Part {
         self.held.rows.push((key.clone(), value.cloned()));
     }
 
+    /// Forgets the remembered rows unless so many more fit, so that the new ones are not forgotten with them.
+    pub(super) fn make_room_for_locked(&mut self, rows: usize) {
+        if self.held.rows.len() + rows > HELD_ROWS_MAX {
+            self.held.rows.clear();
+        }
+    }
+
     /// The stored value of a key that is known to be locked. A staged write would hide it, and drops the lock.
-    fn held_value(&self, key: &Bytes) -> Option<&Option<Bytes>> {
+    pub(super) fn held_value(&self, key: &Bytes) -> Option<&Option<Bytes>> {
         let is_current = self.staged == 0 && self.held.term == self.link.term();
         self.held.rows.iter().rfind(|(held, _)| held == key).filter(|_| is_current).map(|(_, value)| value)
     }
@@ -125,11 +132,40 @@ impl Transaction {
             LockMode::Exclusive => self.options.batches && batch.iter().all(can_release),
             LockMode::Shared => false,
         };
-        // The parallel round would not heed a short limit.
-        is_possible
-            && self.options.queues
+        is_possible && self.may_try_locks()
+    }
+
+    /// Whether [`Self::try_locks`] may precede a wait. It would not heed a short limit.
+    pub(super) fn may_try_locks(&self) -> bool {
+        self.options.queues
             && !matches!(self.lock_limit, LockLimit::Given(_))
             && self.parts.iter().all(|part| part.staged == 0)
+    }
+
+    /// Asks the leaders of these parts in parallel for those keys that are free. `None` for a set where a write intent
+    /// lasted too long; any of its keys may be locked.
+    pub(super) async fn try_locks(
+        &mut self,
+        requests: &[(usize, &[Bytes])],
+        mode: LockMode,
+    ) -> Result<Vec<Option<LockResponse>>, TxnError> {
+        self.await_staging().await?;
+        let (txn, skip) = (self.id(), mode != LockMode::Unlocked);
+        // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
+        let patience = Patience { holds_locks: true, ..self.patience(self.shared.config.lock_timeout) };
+        requests.iter().for_each(|(at, _)| self.hold(*at));
+        self.round_trips += 1;
+        let (this, mut responses) = (&*self, Vec::with_capacity(requests.len()));
+        for &(at, keys) in requests {
+            let request = LockRequest { patience, keys: keys.to_vec(), mode, skip, at: this.snapshot };
+            responses.push(async move {
+                match this.shared.ask(&this.parts[at].link, Some(txn), Operation::LockRows(Box::new(request))).await {
+                    Err(TxnError::Retry { cause: RetryCause::Lock, .. }) => Ok(None),
+                    reply => LockResponse::of(reply?, keys.len()).map(Some),
+                }
+            });
+        }
+        try_join_all(responses).await
     }
 
     /// Asks the sets at the `open` positions in parallel, and fills in the values of those whose locks it keeps.
@@ -141,28 +177,15 @@ impl Transaction {
         if_held: IfHeld,
         values: &mut [Values],
     ) -> Result<(), TxnError> {
-        self.await_staging().await?;
         let (txn, skip) = (self.id(), mode != LockMode::Unlocked);
-        // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
-        let patience = Patience { holds_locks: true, ..self.patience(self.shared.config.lock_timeout) };
         let (mut parts, mut new_keys) = (Vec::with_capacity(open.len()), Vec::with_capacity(open.len()));
         for (set, keys) in open.iter().map(|position| &batch[*position]) {
             let at = self.part(*set);
-            self.hold(at);
             parts.push(at);
             new_keys.push(Vec::from_iter(keys.iter().filter(|key| self.parts[at].held_value(key).is_none()).cloned()));
         }
-        self.round_trips += 1;
-        let this = &*self;
-        let requests = open.iter().zip(&parts).map(|(position, at)| async move {
-            let keys = &batch[*position].1;
-            let request = LockRequest { patience, keys: keys.clone(), mode, skip, at: this.snapshot };
-            match this.shared.ask(&this.parts[*at].link, Some(txn), Operation::LockRows(Box::new(request))).await {
-                Err(TxnError::Retry { cause: RetryCause::Lock, .. }) => Ok(None),
-                reply => LockResponse::of(reply?, keys.len()).map(Some),
-            }
-        });
-        let responses = try_join_all(requests).await?;
+        let requests: Vec<_> = parts.iter().zip(open).map(|(at, position)| (*at, &batch[*position].1[..])).collect();
+        let responses = self.try_locks(&requests, mode).await?;
 
         let is_complete = |(response, position): &(&Option<LockResponse>, &usize)| {
             response

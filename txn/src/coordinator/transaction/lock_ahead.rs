@@ -1,0 +1,126 @@
+//! Locks the rows of several pipelined statements in one round trip, before these statements run.
+//!
+//! Only free keys are taken, and only those before the first key that another transaction holds are kept. The
+//! transaction then has the same locks as if it had asked for one after the other, so no new deadlock can arise.
+//! Each statement finds its row [remembered](super::lock_sets).
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::lock::LockResponse;
+use super::{HELD_ROWS_MAX, Locking, Transaction};
+use crate::coordinator::error::TxnError;
+use crate::protocol::{LockMode, Operation, SetId, is_system_key};
+
+/// Searching a larger read set for each key would take longer than the round trips that it saves.
+const SPANS_SEARCHED_MAX: usize = 4096;
+
+/// The keys to ask one set for.
+struct SetKeys {
+    /// The set's position in [`Transaction::parts`].
+    at: usize,
+    keys: Vec<Bytes>,
+    /// The position of each key in the caller's order, ascending.
+    positions: Vec<usize>,
+}
+
+impl SetKeys {
+    /// The position of the first key that was not locked.
+    fn first_miss(&self, response: Option<&LockResponse>) -> Option<usize> {
+        let locked = response.map_or(0, |response| response.rows.iter().take_while(|row| row.is_some()).count());
+        self.positions.get(locked).copied()
+    }
+
+    fn count_before(&self, end: usize) -> usize {
+        self.positions.partition_point(|position| *position < end)
+    }
+}
+
+impl Transaction {
+    /// Locks the first keys exclusively, as far as they are free, and returns their number. The caller must go on to
+    /// lock them in this order, and must wait for no other lock meanwhile.
+    pub async fn lock_ahead(&mut self, keys: &[(SetId, Bytes)]) -> Result<usize, TxnError> {
+        self.writable()?;
+        if self.has_missed_ahead || !(self.options.batches && self.may_try_locks()) {
+            return Ok(0);
+        }
+        let (sets, end) = self.keys_to_try(&keys[..keys.len().min(HELD_ROWS_MAX)]);
+        if sets.is_empty() {
+            return Ok(end);
+        }
+        let requests: Vec<(usize, &[Bytes])> = sets.iter().map(|set| (set.at, &set.keys[..])).collect();
+        let responses = self.try_locks(&requests, LockMode::Exclusive).await?;
+        let misses = sets.iter().zip(&responses).filter_map(|(set, response)| set.first_miss(response.as_ref()));
+        let miss = misses.min();
+        self.has_missed_ahead = miss.is_some();
+        let end = miss.unwrap_or(end);
+        self.release_from(end, &sets, &responses).await?;
+
+        let mut kept: Vec<(&SetKeys, LockResponse)> = sets
+            .iter()
+            .zip(responses)
+            .filter_map(|(set, response)| Some((set, response.filter(|_| set.count_before(end) > 0)?)))
+            .collect();
+        // In this order no response lies behind the snapshot that an earlier one has set or moved.
+        kept.sort_unstable_by_key(|(set, response)| (response.snapshot, set.at));
+        let rows_read = self.rows_read;
+        for (set, mut response) in kept {
+            let count = set.count_before(end);
+            response.rows.truncate(count);
+            self.parts[set.at].make_room_for_locked(count);
+            self.record_locked(set.at, &set.keys[..count], Locking::default(), response, &mut Vec::new()).await?;
+        }
+        // The statements count their own rows.
+        self.rows_read = rows_read;
+        Ok(end)
+    }
+
+    /// Groups the keys that are not locked yet by set. Stops before a key that may be locked already, since that lock
+    /// could not be released after a miss. Also stops before a set that is down, whose error belongs to a later
+    /// statement. Returns the number of keys covered too.
+    fn keys_to_try(&mut self, keys: &[(SetId, Bytes)]) -> (Vec<SetKeys>, usize) {
+        let mut sets: Vec<SetKeys> = Vec::new();
+        for (position, (set, key)) in keys.iter().enumerate() {
+            let at = self.part(*set);
+            let part = &self.parts[at];
+            if part.held_value(key).is_some() {
+                continue;
+            }
+            let may_be_locked = part.hold.is_some() && part.spans.may_contain(key, SPANS_SEARCHED_MAX);
+            if may_be_locked || is_system_key(key) || part.link.down.load(Ordering::Relaxed) {
+                return (sets, position);
+            }
+            match sets.iter_mut().find(|set| set.at == at) {
+                Some(set) if set.keys.contains(key) => {}
+                Some(set) => {
+                    set.keys.push(key.clone());
+                    set.positions.push(position);
+                }
+                None => sets.push(SetKeys { at, keys: vec![key.clone()], positions: vec![position] }),
+            }
+        }
+        (sets, keys.len())
+    }
+
+    /// Releases the keys from position `end` on, except those that the leader has reported as skipped.
+    async fn release_from(
+        &mut self,
+        end: usize,
+        sets: &[SetKeys],
+        responses: &[Option<LockResponse>],
+    ) -> Result<(), TxnError> {
+        let (txn, mut releases) = (self.id(), Vec::new());
+        for (set, response) in sets.iter().zip(responses) {
+            let was_skipped = |number: &usize| response.as_ref().is_some_and(|it| it.rows.get(*number) == Some(&None));
+            let surplus = (set.count_before(end)..set.keys.len()).filter(|number| !was_skipped(number));
+            let keys: Vec<Bytes> = surplus.map(|number| set.keys[number].clone()).collect();
+            if !keys.is_empty() {
+                releases.push((&*self.parts[set.at].link, Operation::UnlockKeys { txn, keys }));
+            }
+        }
+        self.shared.ask_all(Some(txn), &releases, false).await?;
+        self.round_trips += u64::from(!releases.is_empty());
+        Ok(())
+    }
+}
