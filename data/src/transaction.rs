@@ -394,6 +394,7 @@ impl Transaction for SessionTransaction {
 
     fn only_changes(&mut self) {
         self.shortcut = self.may_be_optimistic().then_some(Shortcut::Optimism);
+        self.weak.iter_mut().for_each(|weak| weak.is_plain_change = true);
     }
 
     fn is_optimistic(&mut self) -> bool {
@@ -566,7 +567,7 @@ impl Transaction for SessionTransaction {
 
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
         self.txn.read_as_of(None);
-        self.lock_two_steps(keys, next).await
+        if keys.is_empty() { self.lock_ahead(next).await } else { self.lock_two_steps(keys, next).await }
     }
 
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {

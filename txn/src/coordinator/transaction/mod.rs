@@ -11,6 +11,7 @@ mod commit;
 mod fetch;
 mod local;
 mod lock;
+mod lock_ahead;
 mod lock_sets;
 mod marks;
 mod omission;
@@ -111,6 +112,8 @@ pub struct Transaction {
     lock_limit: LockLimit,
     /// Keys that it has asked to share.
     keys_shared: usize,
+    /// [`Transaction::lock_ahead`] has met a held row, and is not tried again.
+    has_missed_ahead: bool,
     /// See [`ReadCounters::rows`].
     rows_read: u64,
     /// See [`ReadCounters::round_trips`].
@@ -175,6 +178,7 @@ impl Transaction {
             committing: false,
             lock_limit: LockLimit::Usual,
             keys_shared: 0,
+            has_missed_ahead: false,
             rows_read: 0,
             round_trips: 0,
             parts: Vec::new(),

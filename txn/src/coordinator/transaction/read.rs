@@ -141,6 +141,12 @@ impl Transaction {
         at.is_some_and(|at| self.own_write(at, key).is_some())
     }
 
+    /// Whether the write buffer holds a deletion of the key.
+    pub fn deletes(&self, set: SetId, key: &[u8]) -> bool {
+        let at = self.parts.iter().position(|part| part.link.set == set);
+        at.is_some_and(|at| self.own_write(at, key) == Some(&None))
+    }
+
     /// [`Transaction::get`], even after a failure within a large change: to find out whether the error itself stands. Only for keys that the
     /// transaction does not write.
     pub fn get_to_check<'a>(
