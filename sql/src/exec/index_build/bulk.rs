@@ -68,7 +68,7 @@ impl BulkLoad {
         let (mut row, mut failed) = (vec![Value::Null; table.columns.len()], Vec::new());
         self.rows += page.rows.len() as u64;
         for StoredRow { key, value } in page.rows {
-            self.codec.decode_into(&value, &self.columns, &mut row)?;
+            self.codec.decode_into(&self.codec.view(&value)?, &self.columns, &mut row)?;
             match self.bound.entries(table, &Scope::of(&self.context), &key, &row) {
                 Ok(entries) => {
                     entries.iter().for_each(|it| self.run.push(it.placement, &it.key, &it.value, it.exclusive))
