@@ -7,6 +7,7 @@
 mod cursor;
 mod reclaim;
 mod row_cache;
+mod scan;
 
 use std::ffi::{CStr, CString};
 use std::fs;
@@ -57,6 +58,7 @@ const WALK_SPARSE: usize = 4;
 #[derive(Clone)]
 pub struct StoreMemory {
     cache: Cache,
+    cache_bytes: usize,
     rows: Arc<RowCache>,
     write_buffer_bytes: usize,
     open_files: i32,
@@ -76,6 +78,7 @@ impl StoreMemory {
         StoreMemory {
             // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
             cache: Cache::new_hyper_clock_cache(cache_bytes, 0),
+            cache_bytes,
             rows: Arc::new(RowCache::new(cache_bytes / ROW_CACHE_SHARE)),
             write_buffer_bytes,
             open_files: 256,
@@ -105,6 +108,7 @@ impl Default for StoreMemory {
 /// An open RocksDB.
 pub(crate) struct RocksKv {
     db: DB,
+    memory: StoreMemory,
     cached: CachedRows,
     /// For look-ups and writes, each of which would allocate its own.
     reading: ReadOptions,
@@ -218,7 +222,15 @@ impl RocksKv {
         let (cached, reading, mut writing) =
             (CachedRows::new(&memory.rows), ReadOptions::default(), WriteOptions::default());
         writing.disable_wal(true);
-        Ok(RocksKv { db, cached, reading, writing, path: path.to_owned(), open_files: Arc::default() })
+        Ok(RocksKv {
+            db,
+            memory: memory.clone(),
+            cached,
+            reading,
+            writing,
+            path: path.to_owned(),
+            open_files: Arc::default(),
+        })
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -381,31 +393,7 @@ impl Kv for RocksKv {
     }
 
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
-        let mut options = ReadOptions::default();
-        options.set_total_order_seek(range.start.is_none());
-        if let Some(start) = range.start {
-            options.set_iterate_lower_bound(start);
-        }
-        if let Some(end) = range.end {
-            options.set_iterate_upper_bound(end);
-        }
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
-        match (range.reverse, range.start, range.end) {
-            (false, Some(start), _) => iterator.seek(start),
-            (false, None, _) => iterator.seek_to_first(),
-            (true, ..) => iterator.seek_to_last(),
-        }
-        while let Some((key, value)) = iterator.item() {
-            if visit(key, value)? == ControlFlow::Break(()) {
-                return Ok(());
-            }
-            if range.reverse {
-                iterator.prev();
-            } else {
-                iterator.next();
-            }
-        }
-        iterator.status().map_err(|e| self.damaged(&e))
+        self.scan_range(family, range, true, visit)
     }
 
     fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {

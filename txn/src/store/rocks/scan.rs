@@ -1,0 +1,106 @@
+//! Scans one range with an iterator of its own.
+//!
+//! A long scan of rows stops filling the block cache once that is full. A table larger than the cache would evict each
+//! block before it is read again, along with the blocks of other sessions.
+
+use rocksdb::ReadOptions;
+
+use super::RocksKv;
+use crate::store::StoreError;
+use crate::store::kv::{Family, KeyRange, Visitor};
+use crate::store::page::after;
+
+/// So many entries of any scan are cached. A table that is scanned often therefore enters a full cache bit by bit.
+const CACHED_ENTRIES: usize = 1024;
+/// The cache counts as full from this percentage on.
+const FULL_PERCENT: usize = 90;
+const READ_AHEAD_BYTES: usize = 128 << 10;
+
+impl RocksKv {
+    pub(super) fn scan_range(
+        &self,
+        family: Family,
+        range: KeyRange<'_>,
+        fills_cache: bool,
+        visit: Visitor<'_>,
+    ) -> Result<(), StoreError> {
+        let mut options = ReadOptions::default();
+        options.set_total_order_seek(range.start.is_none());
+        if let Some(start) = range.start {
+            options.set_iterate_lower_bound(start);
+        }
+        if let Some(end) = range.end {
+            options.set_iterate_upper_bound(end);
+        }
+        if !fills_cache {
+            options.fill_cache(false);
+            options.set_readahead_size(READ_AHEAD_BYTES);
+        }
+        let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
+        match (range.reverse, range.start) {
+            (false, Some(start)) => iterator.seek(start),
+            (false, None) => iterator.seek_to_first(),
+            (true, _) => iterator.seek_to_last(),
+        }
+        let mut entries = 0;
+        while let Some((key, value)) = iterator.item() {
+            if visit(key, value)?.is_break() {
+                return Ok(());
+            }
+            entries += 1;
+            // Rows are read by timestamp, so it does not matter that a second iterator may see later writes.
+            if entries == CACHED_ENTRIES
+                && fills_cache
+                && family == Family::Rows
+                && !range.reverse
+                && self.is_cache_full()
+            {
+                let resume = after(key, false);
+                let rest = range.split(&resume).1;
+                drop(iterator);
+                return if rest.is_empty() { Ok(()) } else { self.scan_range(family, rest, false, visit) };
+            }
+            if range.reverse {
+                iterator.prev();
+            } else {
+                iterator.next();
+            }
+        }
+        iterator.status().map_err(|error| self.damaged(&error))
+    }
+
+    fn is_cache_full(&self) -> bool {
+        self.memory.cache.get_usage() >= self.memory.cache_bytes / 100 * FULL_PERCENT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::store::StoreMemory;
+    use crate::store::kv::{Batch, Kv as _};
+
+    #[test]
+    fn a_scan_beyond_a_full_cache_visits_every_key_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let memory = StoreMemory::new(0, StoreMemory::WRITE_BUFFER_BYTES);
+        let kv = RocksKv::open(&folder.path().join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        let mut batch = Batch::default();
+        (0..3 * CACHED_ENTRIES).map(usize::to_be_bytes).for_each(|key| batch.put(Family::Rows, key, key));
+        kv.write(batch).unwrap();
+        assert!(kv.is_cache_full());
+        for count in [CACHED_ENTRIES - 1, CACHED_ENTRIES, CACHED_ENTRIES + 1, 2 * CACHED_ENTRIES + 1] {
+            let (start, end, mut keys) = (5_usize.to_be_bytes(), (5 + count).to_be_bytes(), Vec::new());
+            let mut visit = |key: &[u8], _: &[u8]| {
+                keys.push(usize::from_be_bytes(key.try_into().unwrap()));
+                Ok(ControlFlow::Continue(()))
+            };
+            kv.scan(Family::Rows, KeyRange { start: Some(&start), end: Some(&end), reverse: false }, &mut visit)
+                .unwrap();
+            assert_eq!(keys, (5..5 + count).collect::<Vec<_>>());
+        }
+    }
+}
