@@ -6,6 +6,11 @@ use super::Run;
 use crate::error::Error;
 use crate::plan::expression::{Scope, Slot};
 
+/// An operator that cannot spill may exceed the work memory by this many times its part above the default, because
+/// restarting the whole query costs more than spilling one sort.
+const HASH_MEMORY_FACTOR: usize = 2;
+const SMALL_WORK_MEMORY: usize = 16 << 20;
+
 /// A statement's execution, with the arguments that the operators around a plan have bound for it.
 #[derive(Clone, Copy)]
 pub struct Frame<'a> {
@@ -64,6 +69,7 @@ impl<'a> Frame<'a> {
     /// For an operator that holds `bytes` and cannot spill. Where a restart is no longer possible, only the session's
     /// memory limit applies.
     pub(super) fn admit(&self, bytes: usize) -> Result<(), Error> {
-        if self.can_restart { self.check_memory(bytes) } else { Ok(quorate_budget::check()?) }
+        let allowance = HASH_MEMORY_FACTOR * self.run.work_memory.saturating_sub(SMALL_WORK_MEMORY);
+        if self.can_restart { self.check_memory(bytes.saturating_sub(allowance)) } else { Ok(quorate_budget::check()?) }
     }
 }

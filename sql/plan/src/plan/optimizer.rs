@@ -41,8 +41,9 @@ use crate::error::Error;
 
 /// A plan that is expected to hold more bytes in hash tables goes to the batch executor, which can spill.
 const HELD_BYTES_MAX: f64 = 8e6;
-/// With more work memory than this, a plan may be expected to hold twice the excess more. The limit applies to each
-/// operator, whereas the estimate is their sum.
+/// With more work memory than the default, the bound rises by this many times the excess. The estimate is a sum over all
+/// operators and often too high, and a failed attempt costs little beside the time of the batch executor.
+const HELD_PER_WORK_MEMORY: f64 = 12.0;
 const SMALL_WORK_MEMORY: usize = 16 << 20;
 /// The values assumed for a LIMIT and an OFFSET that are parameters.
 const UNKNOWN_LIMIT: f64 = 50.0;
@@ -166,7 +167,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         let rows = self.plan_unordered(&rel, &need)?;
         let (held, estimate) = (rows.held, rows.estimate());
         let excess = self.binder.context.work_memory().saturating_sub(SMALL_WORK_MEMORY);
-        if support == batches::Support::Full && held > HELD_BYTES_MAX + 2.0 * excess as f64 {
+        if support == batches::Support::Full && held > HELD_BYTES_MAX + HELD_PER_WORK_MEMORY * excess as f64 {
             plan.estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
             return self.for_batches(plan);
         }
