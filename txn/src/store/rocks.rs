@@ -12,7 +12,6 @@ mod scan;
 use std::ffi::{CStr, CString};
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread;
@@ -479,6 +478,8 @@ impl Kv for RocksKv {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::ControlFlow;
+
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
     use super::*;
