@@ -151,7 +151,8 @@ fn kernels_agree_with_the_general_evaluation() {
 }
 
 const SALES: &str = "
-    CREATE TABLE shop (id int PRIMARY KEY, wide bigint, code varchar(9), tag char(9), token uuid, opened date, size int);
+    CREATE TABLE shop (id int PRIMARY KEY, wide bigint, code varchar(9), tag char(9), token uuid,
+        opened date, size int);
     CREATE TABLE sale (id int PRIMARY KEY, shop int, wide bigint, code varchar(9), tag char(12), token uuid, day date);
     INSERT INTO shop SELECT g, g * 1000003::bigint - 9000000, 'c' || g, 't' || g, md5(g::text)::uuid,
         date '2020-01-01' + g, g % 50 FROM generate_series(1, 200) g;
@@ -233,7 +234,8 @@ fn a_date_column_is_estimated_against_a_timestamp() {
 fn many_groups_in_key_order_need_no_hash_table() {
     in_session(async |session| {
         let setup = "CREATE TABLE line (purchase int, number int, quantity int, PRIMARY KEY (purchase, number));
-            INSERT INTO line SELECT g, n, g % 1000 + n FROM generate_series(1, 60000) g, generate_series(1, 1 + g % 2) n;
+            INSERT INTO line SELECT g, n, g % 1000 + n
+                FROM generate_series(1, 60000) g, generate_series(1, 1 + g % 2) n;
             ANALYZE";
         run(session, setup).await.unwrap();
         let sql = "SELECT count(*), sum(total) FROM (SELECT purchase, sum(quantity) total FROM line GROUP BY 1) p \

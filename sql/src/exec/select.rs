@@ -94,7 +94,8 @@ impl SelectStream {
         let hint = hint.filter(|_| left.is_none());
         let limit = left.or(hint).map(|rows| rows.saturating_add(skip));
         let is_pushdown_deferred = !run.arguments.is_empty()
-            && matches!(&plan.source, Source::Table(access) if matches!(access.path, Path::Range(_)) && access.past.is_none());
+            && matches!(&plan.source, Source::Table(access)
+                if matches!(access.path, Path::Range(_)) && access.past.is_none());
         let pushed = if is_pushdown_deferred { None } else { Pushed::new(plan, run, limit) };
         // A table needs the limit to decide when to lock its rows.
         let limit = limit.filter(|_| plan.streams() || matches!(plan.source, Source::Table(_)));

@@ -41,8 +41,8 @@ use crate::error::Error;
 
 /// A plan that is expected to hold more bytes in hash tables goes to the batch executor, which can spill.
 const HELD_BYTES_MAX: f64 = 8e6;
-/// With more work memory than the default, the bound rises by this many times the excess. The estimate is a sum over all
-/// operators and often too high, and a failed attempt costs little beside the time of the batch executor.
+/// With more work memory than the default, the bound rises by this many times the excess. The estimate is a sum over
+/// all operators and often too high, and a failed attempt costs little beside the time of the batch executor.
 const HELD_PER_WORK_MEMORY: f64 = 12.0;
 const SMALL_WORK_MEMORY: usize = 16 << 20;
 /// The values assumed for a LIMIT and an OFFSET that are parameters.

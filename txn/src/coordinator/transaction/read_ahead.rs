@@ -1,8 +1,8 @@
 //! Read-ahead for long scans: tasks read the next pages of several replica sets in parallel.
 //!
 //! A prefetched page is only a cached response. Its task reads at a copy of the snapshot, records nothing, and never
-//! moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the prefetched one
-//! if the request and the snapshot are still the same, records its span, and overlays the write buffer.
+//! moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the prefetched
+//! one if the request and the snapshot are still the same, records its span, and overlays the write buffer.
 //!
 //! A task stops at any error or uncertain version and drops it. The scan meets it again if it gets that far.
 
