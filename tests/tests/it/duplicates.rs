@@ -50,7 +50,7 @@ async fn a_duplicate_key_is_named_alike_whoever_finds_it() {
     let rewrite = format!(
         "DROP TABLE t; CREATE TABLE t (id integer, code text, v text); {MANY}; INSERT INTO t VALUES (3); ALTER TABLE t ADD PRIMARY KEY (id)"
     );
-    let expected = ["t_pkey", "t", "Key (id)=(3) already exists."].map(|field| Some(field.to_owned()));
+    let expected = ["t_pkey", "t", "Key (id)=(3) is duplicated."].map(|field| Some(field.to_owned()));
     assert_eq!(duplicate(&mut ours, &rewrite).await, expected);
     grid.finish().await;
 }

@@ -105,13 +105,18 @@ impl Editor<'_> {
         let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
         let mut writer = RowWriter::new(as_owner.binder().target(Arc::new(new.clone()))?, KeyCheck::Storage);
         let (codec, mut run, mut values) = (codec(old), SortedRun::default(), Vec::new());
+        let mut null_key = None;
         self.hold_rows(old).await?;
         let mut pages = Scan::of_all(old, old.storage_id).pages();
         while let Some(page) = pages.next(self.transaction).await? {
             for StoredRow { value, .. } in page {
                 values.clear();
                 codec.decode_columns(&value, new.key_columns(), &mut values)?;
-                if value.len() > SHORT_ROW_BYTES || values.iter().any(Value::is_null) {
+                if values.iter().any(Value::is_null) {
+                    null_key.get_or_insert(value);
+                    continue;
+                }
+                if value.len() > SHORT_ROW_BYTES {
                     writer.change(None, Some(&mut codec.decode(&value)?), &as_owner, self.transaction).await?;
                     continue;
                 }
@@ -125,6 +130,10 @@ impl Editor<'_> {
             yield_now().await;
         }
         self.write_run(&mut run).await?;
+        // The writer rejects this row. It comes last because PostgreSQL reports a duplicate before a NULL.
+        if let Some(value) = null_key {
+            writer.change(None, Some(&mut codec.decode(&value)?), &as_owner, self.transaction).await?;
+        }
         writer.finish(&as_owner, self.transaction).await
     }
 
