@@ -222,6 +222,8 @@ fn an_or_across_tables_restricts_each_of_them() {
 fn a_date_column_is_estimated_against_a_timestamp() {
     in_session(async |session| {
         run(session, SALES).await.unwrap();
+        // Statistics have no values from uncommitted rows.
+        run(session, "ANALYZE").await.unwrap();
         let sql =
             "EXPLAIN SELECT * FROM sale WHERE day >= date '2020-03-01' AND day < date '2020-03-01' + interval '10d'";
         let plan = run(session, sql).await.unwrap();
@@ -230,6 +232,7 @@ fn a_date_column_is_estimated_against_a_timestamp() {
     });
 }
 
+/// The in-memory store is too slow to run this plan. Query 18 of the TPC-H test does.
 #[test]
 fn many_groups_in_key_order_need_no_hash_table() {
     in_session(async |session| {
@@ -238,10 +241,8 @@ fn many_groups_in_key_order_need_no_hash_table() {
                 FROM generate_series(1, 60000) g, generate_series(1, 1 + g % 2) n;
             ANALYZE";
         run(session, setup).await.unwrap();
-        let sql = "SELECT count(*), sum(total) FROM (SELECT purchase, sum(quantity) total FROM line GROUP BY 1) p \
-            WHERE total > 2000";
-        let (_, plan) = analyze(session, sql).await;
+        let sql = "EXPLAIN SELECT sum(total) FROM (SELECT purchase, sum(quantity) total FROM line GROUP BY 1) p";
+        let plan = answer(session, sql).await.unwrap();
         assert!(plan.contains("Presorted Key"), "{plan}");
-        assert_eq!(answer(session, sql).await, answer(session, "SELECT 60::bigint, 120060::numeric").await);
     });
 }

@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_scan_beyond_a_full_cache_visits_every_key_once() {
         let folder = tempfile::tempdir().unwrap();
-        let memory = StoreMemory::new(0, StoreMemory::WRITE_BUFFER_BYTES);
+        let memory = StoreMemory { cache_bytes: 0, ..StoreMemory::default() };
         let kv = RocksKv::open(&folder.path().join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
         let mut batch = Batch::default();
         (0..3 * CACHED_ENTRIES).map(usize::to_be_bytes).for_each(|key| batch.put(Family::Rows, key, key));
