@@ -32,7 +32,7 @@ impl Session {
     /// [`Session::execute`], when the client has sent the `following` statements right behind this one.
     ///
     /// # Errors
-    /// Those of this statement.
+    /// The errors of executing `statement`, as with [`Session::execute`].
     pub async fn execute_pipelined(
         &mut self,
         statement: &Arc<Prepared>,
