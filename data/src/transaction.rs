@@ -570,6 +570,10 @@ impl Transaction for SessionTransaction {
         if keys.is_empty() { self.lock_ahead(next).await } else { self.lock_two_steps(keys, next).await }
     }
 
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
+        self.lock_scanned_keys(keys).await
+    }
+
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         self.relies_on_map().await;
         if !wait {

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub use backfill::Backfill;
 pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, Hold, Selection, Standing};
-pub use locks::{LockMode, LockRequest, LockedRow, Waiting};
+pub use locks::{LockMode, LockRequest, LockScanned, LockedRow, Waiting};
 pub use search::{Recheck, Search};
 
 use crate::clock::Timestamp;
@@ -141,6 +141,11 @@ impl Span {
     /// The span of all keys of `[start, end)`.
     pub fn range(start: Bytes, end: Bytes) -> Self {
         Span { start, end: Some(end) }
+    }
+
+    /// The span from the first to the last of these ascending keys; `None` if there are none.
+    pub fn covering(keys: &[Bytes]) -> Option<Self> {
+        Some(Span::range(keys.first()?.clone(), crate::apply::next_key(keys.last()?)))
     }
 
     /// Whether the span holds this key.
@@ -446,6 +451,8 @@ pub enum Operation {
     /// From feature level 3 on. Any time; answered by [`Reply::Backfilled`], or by [`Reply::Committed`] if an earlier
     /// copy of it was executed.
     Backfill(Box<Backfill>),
+    /// From feature level 3 on. Any time; answered by [`Reply::Unchanged`].
+    LockScanned(Box<LockScanned>),
 }
 
 impl Operation {
@@ -673,6 +680,8 @@ pub enum Reply {
         /// The positions of the writes that were not committed, unless their keys had the same values already.
         left_out: Vec<u32>,
     },
+    /// To [`Operation::LockScanned`]: whether all keys are locked, and none of their rows has changed.
+    Unchanged(bool),
 }
 
 /// Why there is no [`Reply`].

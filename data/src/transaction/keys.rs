@@ -12,6 +12,9 @@ use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 use super::SessionTransaction;
 use crate::database::errors::lock_not_available;
 
+/// Fewer scanned rows are read again under their locks, which is cheap and cannot cost a second round trip.
+const SCANNED_ROWS_MIN: usize = 128;
+
 /// The sets to ask, each with the positions of its keys.
 type KeysBySet = Vec<(SetId, Vec<usize>)>;
 
@@ -144,6 +147,32 @@ impl SessionTransaction {
             Box::pin(self.compare_pending()).await?;
         }
         Ok(values)
+    }
+
+    /// See [`quorate_sql::storage::Transaction::lock_scanned`]. Only for rows of one set, which is what a page of a long
+    /// scan has, so the order of locks is that of [`Self::lock_keys`].
+    pub(super) async fn lock_scanned_keys(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
+        if keys.len() < SCANNED_ROWS_MIN || self.partial.allowed {
+            return Ok(0);
+        }
+        self.relies_on_map().await;
+        let owner = |(placement, _): &(Placement, Bytes)| match placement {
+            Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.known.map.owner(*slot)),
+            _ => None,
+        };
+        let Some(set) = owner(&keys[0]).filter(|set| keys.iter().all(|key| owner(key) == Some(*set))) else {
+            return Ok(0);
+        };
+        self.validate_before_locking().await?;
+        if self.aborts_on_held_locks(keys.len()).await? {
+            return Ok(0);
+        }
+        let keys: Vec<Bytes> = keys.iter().map(|(_, key)| key.clone()).collect();
+        let locked = self.txn.lock_scanned(self.weak.as_ref().map(|weak| &weak.read_view.view), set, &keys).await;
+        // The set may hold locks even after an error.
+        self.writes_in(set);
+        self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        Ok(if locked.map_err(self.fail())? { keys.len() } else { 0 })
     }
 
     /// See [`quorate_sql::storage::Transaction::lock_before`]. The caller's second lock finds `next` remembered.

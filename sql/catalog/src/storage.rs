@@ -292,10 +292,17 @@ pub trait Transaction: Send {
         let _ = timeout;
     }
     /// Locks `keys` exclusively. The caller will lock `next` right afterwards, so they may be locked in the same round
-    /// trip, but are never held during a wait for `keys`.
+    /// trip, but are never held during a wait for `keys`. Without `keys`, `next` holds the rows of pipelined
+    /// statements, one each, and its leading free rows may be locked.
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
         let _ = next;
         self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
+    }
+    /// Locks rows exclusively that the client's last scan has just returned, in that order, without waiting. Returns
+    /// the number of leading rows that are locked and unchanged. The caller must lock the others with [`Self::get`].
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
+        let _ = keys;
+        Ok(0)
     }
     /// Locks all rows of a range, there or not, against writers. 55P03 if they are not free and it may not `wait`.
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;

@@ -442,7 +442,7 @@ pub(super) async fn read_rows(
     Ok(found)
 }
 
-fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
+pub(super) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
     let mut row = Vec::with_capacity(access.ordinals.len());
     access.codec.decode_columns(value, &access.ordinals, &mut row)?;
     Ok(row)

@@ -8,6 +8,7 @@
 
 mod partitions;
 mod row_checks;
+mod search;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -493,21 +494,32 @@ async fn change_locked(
         {
             Box::pin(refuse_modified_keys(plan, keys.as_slice(), changes, transaction)).await?;
         }
-        let access = search.map_or(&plan.access, |it| &it.access);
-        let Some(mut found) = reader.next(access, run, &mut Reader::of(transaction, meter.as_ref())).await? else {
-            break;
-        };
-        if let Some(search) = search {
-            found = filtered(found, &search.filter)?;
-            if changes.may_be_overtaken {
-                // Locking would skip such a row.
-                found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
+        let found = if let (Some(search), TableReader::Scan(range), false) =
+            (search, &mut reader, changes.may_be_overtaken)
+        {
+            let Some(found) =
+                Box::pin(search::next_locked(range, plan, search, run, meter.as_ref(), transaction)).await?
+            else {
+                break;
+            };
+            found
+        } else {
+            let access = search.map_or(&plan.access, |it| &it.access);
+            let Some(mut found) = reader.next(access, run, &mut Reader::of(transaction, meter.as_ref())).await? else {
+                break;
+            };
+            if let Some(search) = search {
+                found = filtered(found, &search.filter)?;
+                if changes.may_be_overtaken {
+                    // Locking would skip such a row.
+                    found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
+                }
+                found = Box::pin(lock(&plan.access, found, &mut Reader::of(transaction, meter.as_ref()))).await?;
             }
-            found = Box::pin(lock(&plan.access, found, &mut Reader::of(transaction, meter.as_ref()))).await?;
-        }
-        search.take_if(|_| count + found.len() as u64 >= LOCKED_ROWS && transaction.may_skip_locks());
-        let found = filtered(found, &plan.filter)?;
+            filtered(found, &plan.filter)?
+        };
         count += found.len() as u64;
+        search.take_if(|_| count >= LOCKED_ROWS && transaction.may_skip_locks());
         if let Some(meter) = &meter {
             meter.returned(Stage::Source, found.len());
         }

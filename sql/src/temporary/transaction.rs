@@ -132,6 +132,10 @@ impl Transaction for TemporaryTransaction {
         self.inner.set_lock_timeout(timeout);
     }
 
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
+        if keys.iter().any(|(_, key)| is_temporary(key)) { Ok(0) } else { self.inner.lock_scanned(keys).await }
+    }
+
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         if is_temporary(&range.start) { Ok(()) } else { self.inner.lock_range(placement, range, wait).await }
     }

@@ -150,6 +150,33 @@ async fn a_large_change_waits_for_a_row_that_is_locked_however_late_it_comes_to_
     };
     tokio::join!(release, large.batch("UPDATE t SET n = n + 1")).1.unwrap();
     assert_eq!(large.number("SELECT sum(n) FROM t").await.unwrap(), 30_005);
+
+    // While it waits, rows that it has yet to lock are changed, deleted and moved out of its condition.
+    holder.batch("BEGIN ISOLATION LEVEL READ COMMITTED; SELECT FROM t WHERE id = 10000 FOR UPDATE").await.unwrap();
+    let release = async {
+        eventually("it waits", SETTLE, async || {
+            ensure!(grid.session(1).number("SELECT count(*) FROM pg_locks WHERE NOT granted").await? == 1);
+            Ok(())
+        })
+        .await;
+        let mut other = grid.session(1);
+        assert_eq!(other.refused("SELECT FROM t WHERE id = 5000 FOR UPDATE NOWAIT").await, "55P03");
+        other.batch("SELECT FROM t WHERE id = 5001 FOR UPDATE NOWAIT").await.unwrap();
+        let changes = "UPDATE t SET n = 7 WHERE id = 15000; DELETE FROM t WHERE id = 20000; \
+                       UPDATE t SET n = 0 WHERE id = 25000; COMMIT";
+        holder.batch(changes).await.unwrap();
+    };
+    let change = "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET n = n + 10 WHERE id % 2 = 0 AND n > 0; COMMIT";
+    tokio::join!(release, large.batch(change)).1.unwrap();
+    assert_eq!(large.number("SELECT sum(n) FROM t").await.unwrap(), 30_005 + 6 - 2 + 10 * 14_998);
+
+    // Unchanged rows are not read a second time.
+    large.batch("BEGIN ISOLATION LEVEL READ COMMITTED").await.unwrap();
+    let plan = large.value("EXPLAIN (ANALYZE, FORMAT JSON) DELETE FROM t WHERE n > 0").await.unwrap();
+    let rows_read = serde_json::from_str::<serde_json::Value>(&plan).unwrap()[0]["Rows Read"].as_u64().unwrap();
+    assert!((29_999..35_000).contains(&rows_read), "{plan}");
+    assert_eq!(large.number("SELECT count(*) FROM t").await.unwrap(), 1);
+    large.batch("ROLLBACK").await.unwrap();
     grid.finish().await;
 }
 

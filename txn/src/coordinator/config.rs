@@ -78,6 +78,8 @@ pub struct Breaks {
     pub batch: bool,
     /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13).
     pub lock_order: bool,
+    /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30).
+    pub scanned: bool,
 }
 
 impl Default for Config {

@@ -6,12 +6,14 @@
 use bytes::Bytes;
 
 use crate::apply::next_key;
-use crate::protocol::{COMMIT_BYTES_MAX, Search, Span};
+use crate::protocol::{COMMIT_BYTES_MAX, Search, Span, is_system_key};
 
 /// Spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
 /// So many more are kept for keys that are locked: most will be staged, and leave then.
 const LOCKED_MAX: usize = 1 << 19;
+/// See [`SpanSet::points`].
+const POINTS_JOINED: usize = 32;
 /// Each search is a message of its own; further ones are plain spans.
 const SEARCHES_MAX: usize = 16;
 /// See [`SpanSet::may_contain_any`].
@@ -20,6 +22,11 @@ const SPANS_SEARCHED_MAX: usize = 256;
 const SPANS_SMALL: usize = 64;
 /// Bytes of their keys in a message, which has room for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
+
+/// The leading bytes that all keys of one table or index share.
+pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(4)]
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SpanSet {
@@ -55,6 +62,21 @@ impl SpanSet {
 
     pub(crate) fn point(&mut self, key: Bytes) {
         self.push(Span::key(key));
+    }
+
+    /// Adds single keys that ascend. If they would be joined anyway, neighbours in one table are joined at once.
+    pub(crate) fn points(&mut self, points: &[Span]) {
+        let joined = if self.spans.len() + points.len() > SPANS_MAX { POINTS_JOINED } else { 1 };
+        for table in points.chunk_by(|a, b| table_prefix(&a.start) == table_prefix(&b.start)) {
+            for points in table.chunks(joined) {
+                match points {
+                    [first, .., last] if !is_system_key(&first.start) => {
+                        self.push(Span::range(first.start.clone(), next_key(&last.start)));
+                    }
+                    _ => points.iter().for_each(|point| self.push(point.clone())),
+                }
+            }
+        }
     }
 
     /// A key that was read under a lock.
@@ -226,15 +248,18 @@ mod tests {
 
     #[test]
     fn what_lies_between_tables_stays_out() {
-        let mut set = SpanSet::default();
+        let (mut set, mut at_once, mut points) = (SpanSet::default(), SpanSet::default(), Vec::new());
         let key = |table: u32, row: u32| Bytes::from([table.to_be_bytes(), row.to_be_bytes()].concat());
         for (table, rows) in [(2, 1), (17, 1), (1000, 100_001), (1002, 100_000)] {
-            (0..rows).for_each(|row| set.point(key(table, row)));
+            points.extend((0..rows).map(|row| Span::key(key(table, row))));
         }
-        let spans = set.tidied();
-        let covers = |key: Bytes| spans.iter().any(|span| span.contains(&key));
-        assert!(covers(key(2, 0)) && covers(key(17, 0)) && covers(key(1000, 100_000)) && covers(key(1002, 0)));
-        assert!(!covers(key(16, 0)) && !covers(key(18, 0)) && !covers(key(1001, 0)));
+        points.iter().for_each(|point| set.point(point.start.clone()));
+        at_once.points(&points);
+        for spans in [set.tidied(), at_once.tidied()] {
+            let covers = |key: Bytes| spans.iter().any(|span| span.contains(&key));
+            assert!(covers(key(2, 0)) && covers(key(17, 0)) && covers(key(1000, 100_000)) && covers(key(1002, 0)));
+            assert!(!covers(key(16, 0)) && !covers(key(18, 0)) && !covers(key(1001, 0)));
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! back costs what was written since. Every key of a layer is in the buffer, and *guarded*: it stays there while others are staged, since
 //! what was sent to a replica set cannot be taken back one by one. A transaction without savepoints has no layers.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
@@ -34,9 +35,32 @@ struct Layer {
     before: BTreeMap<Bytes, Option<Pending>>,
 }
 
+/// A key in byte order. Its first bytes are compared as one integer, which decides most comparisons without a call.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    head: [u64; 2],
+    bytes: Bytes,
+}
+
+impl From<Bytes> for Key {
+    fn from(bytes: Bytes) -> Key {
+        let (mut head, length) = ([0; 16], bytes.len().min(16));
+        head[..length].copy_from_slice(&bytes[..length]);
+        let head = u128::from_be_bytes(head);
+        Key { head: [(head >> 64) as u64, head as u64], bytes }
+    }
+}
+
+/// For lookups. Padding with zeros keeps the order, so both forms compare alike.
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct WriteBuffer {
-    writes: BTreeMap<Bytes, Pending>,
+    writes: BTreeMap<Key, Pending>,
     /// Bytes of `writes`.
     bytes: usize,
     /// Bytes of those of them that are guarded.
@@ -96,17 +120,17 @@ impl WriteBuffer {
         savepoint: Option<u64>,
     ) -> Result<(), OwnDuplicate> {
         let guard = if savepoint.is_some() { self.epoch } else { 0 };
-        let (key, insert) = match self.writes.entry(key) {
+        let (key, insert) = match self.writes.entry(key.into()) {
             // Nearly every row of a large transaction: one search, and the key is not shared.
             Entry::Vacant(place) if savepoint.is_none() => {
                 let pending = Pending { value, insert, guard };
-                self.bytes += weight(place.key(), &pending);
+                self.bytes += weight(&place.key().bytes, &pending);
                 place.insert(pending);
                 return Ok(());
             }
-            Entry::Vacant(place) => (place.into_key(), insert),
+            Entry::Vacant(place) => (place.into_key().bytes, insert),
             Entry::Occupied(before) if insert && before.get().value.is_some() => return Err(OwnDuplicate),
-            Entry::Occupied(before) => (before.key().clone(), before.get().insert),
+            Entry::Occupied(before) => (before.key().bytes.clone(), before.get().insert),
         };
         let before = self.replace(&key, Some(Pending { value, insert, guard }));
         let Some(savepoint) = savepoint else { return Ok(()) };
@@ -130,8 +154,8 @@ impl WriteBuffer {
             self.guarded += if after.guard == self.epoch { size } else { 0 };
         }
         let before = match after {
-            Some(after) => self.writes.insert(key.clone(), after),
-            None => self.writes.remove(key),
+            Some(after) => self.writes.insert(key.clone().into(), after),
+            None => self.writes.remove(&key[..]),
         };
         if let Some(before) = &before {
             let size = weight(key, before);
@@ -205,13 +229,13 @@ impl WriteBuffer {
     pub(crate) fn take(&mut self, most: usize, stays: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
         let (mut batches, mut guarded, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
         for (key, pending) in std::mem::take(&mut self.writes) {
-            if pending.guard == self.epoch || stays(&key) {
+            if pending.guard == self.epoch || stays(&key.bytes) {
                 guarded.push((key, pending));
                 continue;
             }
-            let size = weight(&key, &pending);
+            let size = weight(&key.bytes, &pending);
             self.bytes -= size;
-            let write = Write { key, value: pending.value, insert: pending.insert };
+            let write = Write { key: key.bytes, value: pending.value, insert: pending.insert };
             match batches.last_mut().filter(|_| sum + size <= most) {
                 Some(batch) => {
                     batch.push(write);
@@ -229,13 +253,14 @@ impl WriteBuffer {
 
     /// All writes in key order, left in place.
     pub(crate) fn to_vec(&self) -> Vec<Write> {
-        let copy = |(key, p): (&Bytes, &Pending)| Write { key: key.clone(), value: p.value.clone(), insert: p.insert };
+        let copy =
+            |(key, p): (&Key, &Pending)| Write { key: key.bytes.clone(), value: p.value.clone(), insert: p.insert };
         self.writes.iter().map(copy).collect()
     }
 
     /// Whether there are own writes in `[start, end)`.
     pub(crate) fn touch(&self, start: &Bytes, end: &Bytes) -> bool {
-        start < end && self.writes.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end))).next().is_some()
+        start < end && self.range(start, end).next().is_some()
     }
 
     /// Lays the own writes of `[start, end)` over `rows`, which are all others' rows of that range, in scan order.
@@ -258,7 +283,8 @@ impl WriteBuffer {
         start: &Bytes,
         end: &Bytes,
     ) -> impl DoubleEndedIterator<Item = (&Bytes, &Option<Bytes>)> {
-        self.writes.range::<Bytes, _>(start..end).map(|(key, pending)| (key, &pending.value))
+        let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        self.writes.range::<[u8], _>(bounds).map(|(key, pending)| (&key.bytes, &pending.value))
     }
 
     /// The keys that a rollback to the savepoint restores, some perhaps several times.
@@ -315,6 +341,15 @@ mod tests {
 
     fn put(buffer: &mut WriteBuffer, key: &str, value: Option<&str>, insert: bool) -> bool {
         buffer.put(b(key), value.map(b), insert, None).is_ok()
+    }
+
+    #[test]
+    fn keys_are_ordered_like_their_bytes() {
+        let random = Rng::new(5);
+        let key = || Bytes::from_iter((0..random.below(20)).map(|_| [0, 0, 0, 0, 0, 0, 1, 255][random.below(8)]));
+        for (a, b) in (0..20_000).map(|_| (key(), key())) {
+            assert_eq!(Key::from(a.clone()).cmp(&b.clone().into()), a.cmp(&b), "{a:?} {b:?}");
+        }
     }
 
     #[test]
@@ -442,9 +477,10 @@ mod tests {
                         }
                     }
                 }
-                assert_eq!(w.bytes, w.writes.iter().map(|(key, p)| weight(key, p)).sum::<usize>());
+                assert_eq!(w.bytes, w.writes.iter().map(|(key, p)| weight(&key.bytes, p)).sum::<usize>());
                 let guarded = |key: &Bytes| w.layers.iter().any(|layer| layer.before.contains_key(key));
-                let of_guarded = w.writes.iter().filter(|(key, _)| guarded(key)).map(|(key, p)| weight(key, p));
+                let of_guarded =
+                    w.writes.iter().filter(|(key, _)| guarded(&key.bytes)).map(|(key, p)| weight(&key.bytes, p));
                 assert_eq!(w.guarded, of_guarded.sum::<usize>());
                 let images = w.layers.iter().flat_map(|layer| &layer.before).map(|(key, b)| image_weight(key, b));
                 assert_eq!(w.images, images.sum::<usize>());

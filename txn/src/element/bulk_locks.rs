@@ -5,49 +5,63 @@ use bytes::Bytes;
 
 use super::ReplicaSet;
 use super::locking::check_may_lock;
+use super::proof::Proof;
 use super::read::leader;
+use super::state::State;
 use crate::apply::next_key;
 use crate::clock::Timestamp;
-use crate::protocol::{ANSWER_BYTES, Failure, LockMode, LockRequest, LockedRow, TxnId};
+use crate::protocol::{ANSWER_BYTES, Failure, LockRequest, LockScanned, LockedRow, Patience, Refusal, Span, TxnId};
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 
 /// Fewer keys are not worth an iterator.
-const KEYS_MIN: usize = 32;
+pub(super) const BULK_KEYS_MIN: usize = 32;
 /// A pass cannot stop when the response is full, so it covers only so many rows, which may be wide.
 const KEYS_PER_PASS: usize = 64;
 
 impl ReplicaSet {
-    /// Locks the leading free keys with one acquisition of the mutex. Returns their number.
-    pub(super) fn lock_leading_keys(
-        &self,
-        txn: TxnId,
-        request: &LockRequest,
-        keys: &[Bytes],
-    ) -> Result<usize, Failure> {
-        if keys.len() < KEYS_MIN || request.mode != LockMode::Exclusive {
-            return Ok(0);
+    /// See [`crate::protocol::Operation::LockScanned`] and rule 30 (locks on scanned rows). The whole range of the keys
+    /// is checked, so a change between them also gives `false`.
+    pub(super) async fn lock_scanned(&self, request: &LockScanned) -> Result<bool, Failure> {
+        let LockScanned { txn, age, ref keys, since, snapshot } = *request;
+        let Some(range) = Span::covering(keys).filter(|_| keys.is_sorted_by(|a, b| a < b)) else { return Ok(false) };
+        // In this order: the locks keep new writers out, and an earlier one is either still pending or found below.
+        if self.lock_leading_keys(txn, age, keys)? < keys.len() || has_writers(&mut *self.leading_state()?, txn, &range)
+        {
+            return Ok(false);
         }
+        match self.validate(Some(txn), since, &[range], Some(snapshot), Proof::Unwanted).await {
+            Ok(_) => Ok(true),
+            Err(Failure::Refused(Refusal::Conflict { .. } | Refusal::SnapshotTooOld)) => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Locks the leading free ones of ascending keys with one acquisition of the mutex. Returns their number.
+    pub(super) fn lock_leading_keys(&self, txn: TxnId, age: u64, keys: &[Bytes]) -> Result<usize, Failure> {
         let (now, mut state) = (self.now(), self.leading_state()?);
         check_may_lock(&mut state, txn, now)?;
         // A key without a lock may still be held by a staged write.
-        let (first, last) = (&keys[0], &keys[keys.len() - 1]);
-        if state.staged.iter().any(|(by, staged)| *by != txn && staged.first <= *last && *first <= staged.last) {
+        if Span::covering(keys).is_none_or(|range| has_stagers(&state, txn, &range)) {
             return Ok(0);
         }
         let locks = &mut leader(&mut state).locks;
+        if locks.lock_run(txn, age, keys) {
+            return Ok(keys.len());
+        }
+        let patience = Patience { txn: Some(txn), age, holds_locks: false, limit_ms: 0 };
         for (taken, key) in keys.iter().enumerate() {
             if locks.in_the_way(txn, key, false).is_some() {
                 return Ok(taken);
             }
-            locks.lock(now, txn, &request.patience, key);
+            locks.lock(now, txn, &patience, key);
         }
         Ok(keys.len())
     }
 
     /// Reads the rows of a request with iterators, as many as fit. `None` if they must be read one by one.
     pub(super) fn read_locked_rows(&self, request: &LockRequest) -> Result<Option<Vec<Option<LockedRow>>>, Failure> {
-        if request.keys.len() < KEYS_MIN || request.skip || !request.keys.is_sorted_by(|a, b| a < b) {
+        if request.keys.len() < BULK_KEYS_MIN || request.skip || !request.keys.is_sorted_by(|a, b| a < b) {
             return Ok(None);
         }
         let keys: Vec<&[u8]> = request.keys.iter().map(|key| &key[..]).collect();
@@ -94,4 +108,23 @@ impl ReplicaSet {
         }
         Ok(false)
     }
+}
+
+/// Whether another transaction may have staged a write in the range.
+fn has_stagers(state: &State, txn: TxnId, range: &Span) -> bool {
+    state
+        .staged
+        .iter()
+        .any(|(by, staged)| *by != txn && range.overlaps(&Span::range(staged.first.clone(), next_key(&staged.last))))
+}
+
+/// Whether another transaction may be about to write in the range: staged, prepared, or in flight.
+fn has_writers(state: &mut State, txn: TxnId, range: &Span) -> bool {
+    if has_stagers(state, txn, range) || state.intents.writer_in(range, Some(txn)).is_some() {
+        return true;
+    }
+    let leader = leader(state);
+    let mut batches = leader.flight_staged.iter().filter(|(by, _)| **by != txn);
+    leader.flight_claims.writer_in(range, Some(txn)).is_some()
+        || batches.any(|(_, batch)| batch.iter().any(|write| range.contains(&write.key)))
 }

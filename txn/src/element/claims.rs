@@ -91,6 +91,10 @@ impl Claims {
 
     /// A key of the span that another transaction is about to write.
     pub(crate) fn writer_in(&self, span: &Span, except: Option<TxnId>) -> Option<Owned> {
+        // A large transaction asks about each of its keys, and most of the time nothing is claimed.
+        if self.writes.is_empty() {
+            return None;
+        }
         self.writers_in(span).find(|owned| Some(owned.txn) != except)
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::ReplicaSet;
+use super::bulk_locks::BULK_KEYS_MIN;
 use super::locks::{Acquired, Fate, OUTCOME_PATIENCE};
 use super::read::{Safe, leader};
 use super::state::{State, Wait, Woken};
@@ -103,7 +104,8 @@ impl ReplicaSet {
         gives_way: bool,
     ) -> Result<(), Failure> {
         let (patience, since) = (&request.patience, self.now());
-        let taken = self.lock_leading_keys(txn, request, keys)?;
+        let is_bulk = keys.len() >= BULK_KEYS_MIN && request.mode == LockMode::Exclusive;
+        let taken = if is_bulk { self.lock_leading_keys(txn, patience.age, keys)? } else { 0 };
         let (keys, holds_locks) = (&keys[taken..], patience.holds_locks || (gives_way && taken > 0));
         // Whoever has locked a key as well as staged it is waited for in the key's queue.
         let (unlocked, staged): (Vec<Span>, _) = {

@@ -9,12 +9,15 @@
 //! Nobody queues behind those who wait for it. Sessions do not say that they hold locks: they stay in their queues, and look for circles in
 //! [`LockTable::waits`] of all sets.
 
+mod runs;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use self::runs::Runs;
 use crate::protocol::{GatewayId, Patience, Span, TxnId, Waiting, is_system_key};
 
 /// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
@@ -35,6 +38,7 @@ pub(crate) enum Acquired {
 #[derive(Debug, Default)]
 pub(crate) struct LockTable {
     keys: BTreeMap<Bytes, KeyLock>,
+    runs: Runs,
     /// Keys with waiters; few, while a transaction may hold very many keys.
     queued: BTreeSet<Bytes>,
     spans: Vec<SpanLock>,
@@ -87,6 +91,14 @@ struct Owner {
 impl LockTable {
     /// Locks a key, at once or later.
     pub(crate) fn lock(&mut self, now: Duration, txn: TxnId, patience: &Patience, key: &Bytes) -> Acquired {
+        if let Some((holder, age)) = self.runs.holder(key, None) {
+            if holder == txn {
+                return Acquired::Now;
+            }
+            self.runs.release_keys(holder, [key].into_iter());
+            self.keys.insert(key.clone(), KeyLock { holder: Some((holder, age)), queue: VecDeque::new() });
+            self.owners.entry(holder).or_default().keys.insert(key.clone());
+        }
         let is_first = self.shares(txn, key);
         let free = self.spans_allow(key, txn, if is_first { 0 } else { u64::MAX });
         let lock = self.keys.entry(key.clone()).or_default();
@@ -105,6 +117,18 @@ impl LockTable {
         lock.queue.insert(if is_first { 0 } else { lock.queue.len() }, waiter);
         self.queued.insert(key.clone());
         Acquired::Later(fate)
+    }
+
+    /// Locks all of these ascending keys as one run, if their range has no other locks. Returns whether it did.
+    pub(crate) fn lock_run(&mut self, txn: TxnId, age: u64, keys: &[Bytes]) -> bool {
+        let Some(range) = Span::covering(keys).filter(|range| !is_system_key(&range.start)) else { return false };
+        let is_free = keys_in(&self.keys, &range).next().is_none()
+            && self.spans.iter().all(|lock| lock.txn == txn || !lock.span.overlaps(&range));
+        let is_locked = is_free && self.runs.add((txn, age), keys);
+        if is_locked {
+            self.owners.entry(txn).or_default();
+        }
+        is_locked
     }
 
     /// Locks a key for the transaction alone, or against writers.
@@ -160,7 +184,12 @@ impl LockTable {
 
     /// Who has locked a key for itself.
     pub(crate) fn holder(&self, key: &Bytes) -> Option<TxnId> {
-        self.keys.get(key).and_then(|lock| lock.holder).map(|(holder, _)| holder)
+        self.holder_except(key, None)
+    }
+
+    fn holder_except(&self, key: &Bytes, except: Option<TxnId>) -> Option<TxnId> {
+        let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.runs.holder(key, except));
+        holder.map(|(holder, _)| holder).filter(|holder| Some(*holder) != except)
     }
 
     /// Whether a transaction has locked one of the system's keys, which come before all others.
@@ -170,7 +199,7 @@ impl LockTable {
 
     /// Another transaction whose lock forbids writing a key.
     pub(crate) fn forbids(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
-        self.holder(key).filter(|holder| *holder != txn).or_else(|| {
+        self.holder_except(key, Some(txn)).or_else(|| {
             let held =
                 self.spans.iter().find(|lock| lock.txn != txn && lock.waiting.is_none() && lock.span.contains(key));
             held.map(|lock| lock.txn)
@@ -190,6 +219,7 @@ impl LockTable {
             self.forget_waiters(now, txn);
             return;
         };
+        let runs = self.runs.release(txn);
         for key in &owner.keys {
             if let Some(lock) = self.keys.get_mut(key)
                 && lock.holder.is_some_and(|(holder, _)| holder == txn)
@@ -204,11 +234,14 @@ impl LockTable {
             self.grant_key(now, key);
         }
         self.grant_in_spans(now, &spans);
-        self.grant_spans(now, |span| owner.keys.iter().any(|key| span.contains(key)));
+        self.grant_spans(now, |span| {
+            owner.keys.iter().any(|key| span.contains(key)) || runs.iter().any(|run| run.holds_any(span))
+        });
     }
 
     /// Drops a transaction's locks on some keys, and grants what becomes free.
     pub(crate) fn release_keys(&mut self, now: Duration, txn: TxnId, keys: &[Bytes]) {
+        self.runs.release_keys(txn, keys.iter());
         for key in keys {
             if self.owners.get_mut(&txn).is_some_and(|owner| owner.keys.remove(key))
                 && let Some(lock) = self.keys.get_mut(key)
@@ -221,11 +254,12 @@ impl LockTable {
     }
 
     /// Drops the locks on keys that their holder has staged, unless somebody waits for them, or they hold back those who use a table.
-    pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes>) {
+    pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes> + Clone) {
         let Some(owner) = self.owners.get_mut(&txn) else { return };
         if self.spans.iter().any(|lock| lock.waiting.is_some()) {
             return;
         }
+        self.staged += self.runs.release_keys(txn, keys.clone()) as u64;
         for key in keys.filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
             if owner.keys.remove(key) {
                 self.keys.remove(key);
@@ -329,21 +363,21 @@ impl LockTable {
         decided: &dyn Fn(TxnId) -> bool,
     ) -> Vec<Span> {
         let mut gone = Vec::new();
-        let keys = &self.keys;
+        let (keys, runs) = (&self.keys, &self.runs);
         self.spans.retain_mut(|lock| {
             let Some(waiter) = &lock.waiting else { return true };
+            let is_due = |holder| now >= waiter.moved + patience_for(holder, deadlock_timeout, decided);
+            let is_older = |(txn, age)| txn != lock.txn && (lock.age, lock.txn) > (age, txn);
             let stuck = waiter.holds_locks
-                && keys_in(keys, &lock.span).any(|(_, key)| {
+                && (keys_in(keys, &lock.span).any(|(_, key)| {
                     let earlier = key.queue.iter().filter(|other| other.arrival < lock.arrival);
                     let mut others = key.holder.into_iter().chain(earlier.map(|other| (other.txn, other.age)));
-                    let holder = key.holder.map(|(txn, _)| txn);
-                    now >= waiter.moved + patience_for(holder, deadlock_timeout, decided)
-                        && others.any(|(txn, age)| txn != lock.txn && (lock.age, lock.txn) > (age, txn))
-                });
+                    is_due(key.holder.map(|(txn, _)| txn)) && others.any(is_older)
+                }) || runs.holders_in(&lock.span).any(|holder| is_due(Some(holder.0)) && is_older(holder)));
             if !stuck && now < waiter.until && !waiter.fate.is_closed() {
                 return true;
             }
-            let holder = holders_in(keys, &lock.span).map(|(txn, _)| txn).find(|txn| *txn != lock.txn);
+            let holder = holders_in(keys, runs, &lock.span).map(|(txn, _)| txn).find(|txn| *txn != lock.txn);
             if let Some(waiter) = lock.waiting.take() {
                 let _ = waiter.fate.send(Err(holder));
             }
@@ -379,7 +413,7 @@ impl LockTable {
     /// The owners of the spans that keep a key from being locked by a request of this arrival.
     fn spans_before<'a>(&'a self, key: &'a Bytes, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + 'a {
         let waits_for_it = move |lock: &SpanLock| {
-            lock.waiting.is_some() && holders_in(&self.keys, &lock.span).any(|(holder, _)| holder == txn)
+            lock.waiting.is_some() && holders_in(&self.keys, &self.runs, &lock.span).any(|(holder, _)| holder == txn)
         };
         let around = self.spans.iter().filter(move |lock| lock.keeps_out(txn, arrival) && lock.span.contains(key));
         around.filter(move |lock| !waits_for_it(lock)).map(|lock| lock.txn)
@@ -393,11 +427,12 @@ impl LockTable {
     /// Those who hold a key of a span, or have asked for one before a request of this arrival and do not wait for the asker.
     fn before_span<'a>(&'a self, span: &Span, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + use<'a> {
         let of_others = keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
-        of_others.flat_map(move |(key, lock)| {
+        let of_keys = of_others.flat_map(move |(key, lock)| {
             let earlier = lock.queue.iter().filter(move |waiter| waiter.txn != txn && waiter.arrival < arrival);
             let earlier = earlier.filter(move |_| !self.shares(txn, key)).map(|waiter| waiter.txn);
             lock.holder.map(|(holder, _)| holder).into_iter().chain(earlier)
-        })
+        });
+        of_keys.chain(self.runs.holders_in(span).map(|(holder, _)| holder).filter(move |holder| *holder != txn))
     }
 
     /// Hands a free key to the first in its queue who still waits, and whom no span keeps out.
@@ -486,8 +521,12 @@ fn keys_in<'a>(
     range.into_iter().flatten()
 }
 
-fn holders_in<'a>(keys: &'a BTreeMap<Bytes, KeyLock>, span: &Span) -> impl Iterator<Item = (TxnId, u64)> + use<'a> {
-    keys_in(keys, span).filter_map(|(_, lock)| lock.holder)
+fn holders_in<'a>(
+    keys: &'a BTreeMap<Bytes, KeyLock>,
+    runs: &'a Runs,
+    span: &Span,
+) -> impl Iterator<Item = (TxnId, u64)> + use<'a> {
+    keys_in(keys, span).filter_map(|(_, lock)| lock.holder).chain(runs.holders_in(span))
 }
 
 #[cfg(test)]

@@ -505,6 +505,7 @@ impl ReplicaSet {
             Operation::Cut { term, freeze, at } => Box::pin(self.cut(term, freeze, at)).await,
             Operation::Lock { patience, keys } => Box::pin(self.lock_keys(patience, keys)).await,
             Operation::LockRows(request) => Box::pin(self.lock_rows(&request)).await,
+            Operation::LockScanned(request) => Box::pin(self.lock_scanned(&request)).await.map(Reply::Unchanged),
             Operation::Waits => Ok(Reply::Waits(self.waits(&*self.leading_state()?))),
             Operation::Silence { instance } => self.silence(instance).map(Reply::Silence),
             Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,

@@ -21,6 +21,22 @@ pub struct LockRequest {
     pub at: Option<Timestamp>,
 }
 
+/// Asks for exclusive locks on keys whose rows the transaction has read already. It takes the leading free keys, and
+/// waits for none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockScanned {
+    /// The transaction.
+    pub txn: TxnId,
+    /// Its [age](Patience::age).
+    pub age: u64,
+    /// Ascending.
+    pub keys: Vec<Bytes>,
+    /// The rows must not have changed after this. It is neither above `snapshot`, nor above the one they were read at.
+    pub since: Timestamp,
+    /// The transaction's snapshot, from which on its commit validates the rows.
+    pub snapshot: Timestamp,
+}
+
 /// How a key is held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockMode {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::history::{Key, Value};
 use super::workload::{Session, place};
-use super::world::{World, writer_of};
+use super::world::{Feature, World, writer_of};
 use crate::apply::next_key;
 use crate::coordinator::{IfHeld, RangeMerge, SetReads, Transaction, TxnError, View};
 use crate::protocol::{LockMode, SetId};
@@ -25,6 +25,13 @@ pub(super) async fn read(
 pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());
+    if rng.chance(30) {
+        let mut view = rng.chance(70).then(|| session.txn.view()).filter(|_| world.has(Feature::Levels));
+        if let Some(view) = view.as_mut().filter(|_| rng.chance(50)) {
+            view.take_cut(&Vec::from_iter(world.sets.iter().map(|set| set.set))).await?;
+        }
+        return lock_scanned(session, view).await;
+    }
     // System keys are locked one set after the other.
     if rng.chance(80) {
         keys.retain(|key| !crate::protocol::is_system_key(&place(*key).1));
@@ -53,6 +60,31 @@ async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key
         let locked = session.txn.lock_sets(&[(set, vec![bytes])], LockMode::Exclusive, IfHeld::Wait).await?;
         session.saw(*key, writer_of(locked.values[0][0].as_ref()));
     }
+    Ok(keys)
+}
+
+/// Reads the keys of one set, in a view or not, and locks some of them as a large change does. Returns those that are
+/// then locked and known to be unchanged.
+async fn lock_scanned(session: &mut Session, mut view: Option<View>) -> Result<Vec<Key>, TxnError> {
+    let world = std::sync::Arc::clone(&session.world);
+    let (rng, mut keys) = (&world.rng, world.keys());
+    let set = place(*rng.pick(&keys)).0;
+    keys.retain(|key| place(*key).0 == set && !crate::protocol::is_system_key(&place(*key).1) && rng.chance(70));
+    if keys.is_empty() {
+        return Ok(keys);
+    }
+    let bytes: Vec<Bytes> = keys.iter().map(|key| place(*key).1).collect();
+    let batch = [SetReads { set, keys: bytes.clone(), ranges: Vec::new() }];
+    let values = session.txn.read_batch(view.as_mut(), &batch).await?.remove(0).values;
+    tokio::time::sleep(rng.ms(0, 20)).await;
+    if view.is_some() && rng.chance(50) {
+        // The transaction's snapshot may be above or below the view's.
+        session.txn.catch_up(set).await?;
+    }
+    if !session.txn.lock_scanned(view.as_ref(), set, &bytes).await? {
+        return Ok(Vec::new());
+    }
+    keys.iter().zip(values).for_each(|(key, value)| session.saw(*key, writer_of(value.as_ref())));
     Ok(keys)
 }
 

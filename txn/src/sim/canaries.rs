@@ -89,6 +89,7 @@ fn canaries() -> Vec<Canary> {
         ),
         canary("27: without a lease it is validated", 1, &[Local], coordinator(|b| b.validation = true)),
         canary("28: a lock is handed on with its row", 1, &[Levels, Locks], element(|b| b.decided = true)),
+        canary("30: a scanned row is unchanged", 1, &[Levels, Batches], coordinator(|b| b.scanned = true)),
         canary("13: deadlocks are found", 1, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 1, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::read::value_of;
-use super::{Transaction, View};
+use super::{HELD_ROWS_MAX, Transaction, View};
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::News;
@@ -198,7 +198,7 @@ impl Transaction {
             if !self.shared.config.breaks.locked {
                 part.spans.locked(key.clone());
             }
-            if how.mode == LockMode::Exclusive {
+            if how.mode == LockMode::Exclusive && keys.len() <= HELD_ROWS_MAX {
                 part.remember_locked(key, row.value.as_ref());
             }
             values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));

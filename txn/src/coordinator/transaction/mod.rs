@@ -12,6 +12,7 @@ mod fetch;
 mod local;
 mod lock;
 mod lock_ahead;
+mod lock_scanned;
 mod lock_sets;
 mod marks;
 mod omission;

@@ -5,10 +5,9 @@
 
 use bytes::Bytes;
 
+use crate::coordinator::spans::table_prefix;
 use crate::protocol::{ReadOp, Write};
 
-/// Keys of one table or index share so many leading bytes.
-const PREFIX_BYTES: usize = 4;
 /// Further keys widen the last range.
 const RANGES_MAX: usize = 16;
 
@@ -16,16 +15,12 @@ const RANGES_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct StagedRanges(Vec<(Bytes, Bytes)>);
 
-fn prefix(key: &[u8]) -> &[u8] {
-    &key[..key.len().min(PREFIX_BYTES)]
-}
-
 impl StagedRanges {
     /// Adds writes whose keys ascend.
     pub(super) fn add(&mut self, writes: &[Write]) {
-        for group in writes.chunk_by(|a, b| prefix(&a.key) == prefix(&b.key)) {
+        for group in writes.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key)) {
             let (first, last) = (&group[0].key, &group[group.len() - 1].key);
-            let known = self.0.iter().position(|(low, _)| prefix(low) == prefix(first));
+            let known = self.0.iter().position(|(low, _)| table_prefix(low) == table_prefix(first));
             // Copies, since a key may be a slice of a large buffer.
             let (first, last) = (Bytes::copy_from_slice(first), Bytes::copy_from_slice(last));
             match self.0.get_mut(known.unwrap_or(RANGES_MAX - 1)) {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 
 use super::{Options, Page, ReadCounters, ScanRange, Transaction};
+use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::protocol::{LockedRow, Operation, SetId};
 
@@ -34,6 +35,11 @@ impl View {
     /// Whether it has read, or taken a cut.
     pub fn has_begun(&self) -> bool {
         self.0.snapshot.is_some()
+    }
+
+    /// The snapshot that it reads at, once it has one.
+    pub(super) fn snapshot(&self) -> Option<Timestamp> {
+        self.0.snapshot
     }
 
     /// Whether it sees another version of the row than this one, or may.

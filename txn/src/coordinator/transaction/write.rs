@@ -140,7 +140,7 @@ impl Part {
         self.staged += batches.len() as u32;
         batches.iter().for_each(|batch| self.staged_keys.get_or_insert_default().add(batch));
         let reads = self.spans.take_points(keys());
-        reads.iter().for_each(|span| self.staged_reads.point(span.start.clone()));
+        self.staged_reads.points(&reads);
         Shipment { link: Arc::clone(&self.link), first, batches, reads }
     }
 }

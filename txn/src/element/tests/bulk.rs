@@ -1,7 +1,7 @@
-//! Rule 29 (bulk backfill), and lock requests with many keys.
+//! Rules 29 (bulk backfill) and 30 (locks on scanned rows), and lock requests with many keys.
 
 use super::*;
-use crate::protocol::{ANSWER_BYTES, Backfill, LockMode, LockRequest};
+use crate::protocol::{ANSWER_BYTES, Backfill, LockMode, LockRequest, LockScanned};
 
 fn backfill(txn: u64, snapshot: Timestamp, version: &'static str, keys: &[&'static str]) -> Operation {
     let writes = Arc::new(keys.iter().map(|key| insert(key, "entry")).collect());
@@ -106,4 +106,27 @@ async fn many_keys_are_locked_and_read_as_each_alone_would_be() {
     for (number, row) in rows.into_iter().enumerate() {
         assert!(row == Some(set.element.store.newest(&key(number)).unwrap()), "row {number}");
     }
+}
+
+#[tokio::test]
+async fn scanned_rows_are_unchanged_only_if_nobody_has_written_or_is_about_to_write_them() {
+    let set = TestSet::new();
+    let since = set.put(1, "a1", "seen").await;
+    let snapshot = set.put(2, "b2", "changed").await;
+    set.ask(lock(3, vec![b("c2")])).await.unwrap();
+    set.ask(prepare(1, 4, snapshot, &[], &[("d2", None)])).await.unwrap();
+    let staged = Arc::new(writes(&[("e2", None)]));
+    set.ask(Operation::Stage { term: 1, txn: id(5), batch: 0, writes: staged }).await.unwrap();
+    set.hold(true);
+    let in_flight = set.send(commit(1, 6, Timestamp::ZERO, &[], &[("f2", None)]));
+    set.settle().await;
+    for table in ["a", "b", "c", "d", "e", "f"] {
+        let keys = [1, 2, 4].map(|row| Bytes::from(format!("{table}{row}"))).to_vec();
+        let request = LockScanned { txn: id(7), age: 7, keys, since, snapshot };
+        assert_eq!(set.element.lock_scanned(&request).await, Ok(table == "a"), "{table}");
+    }
+    let holder = |key| set.element.leading().unwrap().locks.holder(&b(key));
+    assert_eq!(["a2", "a3", "c1", "c4"].map(holder), [Some(id(7)), None, Some(id(7)), None]);
+    set.hold(false);
+    in_flight.await.unwrap().result.unwrap();
 }

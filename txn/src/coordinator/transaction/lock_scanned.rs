@@ -1,0 +1,46 @@
+//! Locks rows that a scan has just returned, without reading them again (rule 30, locks on scanned rows).
+//!
+//! The keys join the read set like any locked keys, so a lost lock is found by validation.
+
+use bytes::Bytes;
+
+use super::{Transaction, View};
+use crate::coordinator::error::TxnError;
+use crate::coordinator::shared::unexpected;
+use crate::protocol::{LockScanned, Operation, Reply, SetId};
+
+impl Transaction {
+    /// Locks ascending keys whose rows were read from `set`, in `view` if there is one. Waits for no lock.
+    ///
+    /// Returns whether all are locked and still as they were read. If not, some leading keys may be locked, and the
+    /// caller must pass all of them to [`Transaction::lock`].
+    pub async fn lock_scanned(&mut self, view: Option<&View>, set: SetId, keys: &[Bytes]) -> Result<bool, TxnError> {
+        self.writable()?;
+        let read_at = view.map_or(self.snapshot, View::snapshot);
+        let (Some(snapshot), Some(read_at)) = (self.snapshot, read_at) else { return Ok(false) };
+        if !self.options.queues || !self.options.batches {
+            return Ok(false);
+        }
+        let (at, txn, age) = (self.part(set), self.id(), self.age());
+        // Before the message leaves, since a lost one may lock too.
+        self.hold(at);
+        self.round_trips += 1;
+        let since = if self.shared.config.breaks.scanned { snapshot } else { snapshot.min(read_at) };
+        let request = LockScanned { txn, age, keys: keys.to_vec(), since, snapshot };
+        match self.shared.ask(&self.parts[at].link, Some(txn), Operation::LockScanned(Box::new(request))).await {
+            Ok(Reply::Unchanged(true)) => {}
+            Ok(Reply::Unchanged(false)) => return Ok(false),
+            Ok(other) => return Err(unexpected("Unchanged", &other)),
+            Err(error) => {
+                // A refused batch ends the transaction at its leader, and is the error to report.
+                Box::pin(self.await_staging()).await?;
+                return Err(error);
+            }
+        }
+        (self.validated, self.unproven, self.parts[at].was_read) = (false, true, true);
+        if !self.shared.config.breaks.locked {
+            keys.iter().for_each(|key| self.parts[at].spans.locked(key.clone()));
+        }
+        Ok(true)
+    }
+}

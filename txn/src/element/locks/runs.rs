@@ -1,0 +1,235 @@
+//! Exclusive locks on many ascending keys, packed into one entry of the lock table.
+//!
+//! A run holds only its keys, not the gaps between them. The key ranges of runs never overlap. A key in a run has no
+//! waiters and no entry of its own: it is taken out of the run before anyone queues for it.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use bytes::Bytes;
+
+use crate::protocol::{Span, TxnId};
+
+/// A transaction and its age.
+type Holder = (TxnId, u64);
+
+/// The keys that one request has locked.
+#[derive(Debug)]
+pub(super) struct Run {
+    holder: Holder,
+    /// A copy, since the keys of a request may be slices of much larger buffers.
+    bytes: Vec<u8>,
+    /// Where each key starts in `bytes`, and where the last one ends.
+    offsets: Vec<usize>,
+    is_held: Vec<bool>,
+    /// The number of keys that are still held; never 0 in [`Runs`].
+    held: usize,
+}
+
+impl Run {
+    fn new(holder: Holder, keys: &[Bytes]) -> Run {
+        let mut bytes = Vec::with_capacity(keys.iter().map(Bytes::len).sum());
+        let mut offsets = Vec::with_capacity(keys.len() + 1);
+        offsets.push(0);
+        for key in keys {
+            bytes.extend_from_slice(key);
+            offsets.push(bytes.len());
+        }
+        Run { holder, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
+    }
+
+    fn len(&self) -> usize {
+        self.is_held.len()
+    }
+
+    fn key(&self, at: usize) -> &[u8] {
+        &self.bytes[self.offsets[at]..self.offsets[at + 1]]
+    }
+
+    fn last(&self) -> &[u8] {
+        self.key(self.len() - 1)
+    }
+
+    /// The position of the first key that is not below `key`.
+    fn position(&self, key: &[u8]) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.key(middle) < key { low = middle + 1 } else { high = middle }
+        }
+        low
+    }
+
+    /// The position of a key that is held. `guess` is tried first.
+    fn find(&self, key: &[u8], guess: usize) -> Option<usize> {
+        let is_at = |at: usize| at < self.len() && self.key(at) == key;
+        let at = if is_at(guess) { guess } else { Some(self.position(key)).filter(|at| is_at(*at))? };
+        self.is_held[at].then_some(at)
+    }
+
+    fn release(&mut self, at: usize) {
+        self.is_held[at] = false;
+        self.held -= 1;
+    }
+
+    /// Whether it holds a key of the span.
+    pub(super) fn holds_any(&self, span: &Span) -> bool {
+        let from = self.position(&span.start);
+        (from..self.len()).take_while(|at| span.contains(self.key(*at))).any(|at| self.is_held[at])
+    }
+}
+
+/// All runs, by their first keys.
+#[derive(Debug, Default)]
+pub(super) struct Runs {
+    by_first_key: BTreeMap<Bytes, Run>,
+    /// The number of runs of each transaction that has any, so that the others end without a search.
+    counts: BTreeMap<TxnId, usize>,
+}
+
+impl Runs {
+    /// The last run that starts at or before the key.
+    fn before(&self, key: &[u8]) -> Option<(&Bytes, &Run)> {
+        self.by_first_key.range::<[u8], _>((Unbounded, Included(key))).next_back()
+    }
+
+    /// Adds a run of ascending keys, unless its range overlaps that of another. Returns whether it did.
+    pub(super) fn add(&mut self, holder: Holder, keys: &[Bytes]) -> bool {
+        debug_assert!(keys.is_sorted_by(|a, b| a < b), "the keys of a run ascend");
+        let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return false };
+        if self.before(last).is_some_and(|(_, run)| &first[..] <= run.last()) {
+            return false;
+        }
+        self.by_first_key.insert(Bytes::copy_from_slice(first), Run::new(holder, keys));
+        *self.counts.entry(holder.0).or_default() += 1;
+        true
+    }
+
+    /// The holder of a key, unless it is `except`.
+    pub(super) fn holder(&self, key: &[u8], except: Option<TxnId>) -> Option<Holder> {
+        if self.counts.keys().all(|txn| Some(*txn) == except) {
+            return None;
+        }
+        let (_, run) = self.before(key).filter(|(_, run)| Some(run.holder.0) != except)?;
+        run.find(key, 0).map(|_| run.holder)
+    }
+
+    /// The holders of the keys of a span, once for each run.
+    pub(super) fn holders_in(&self, span: &Span) -> impl Iterator<Item = Holder> + use<'_> {
+        let end = span.end.as_ref().filter(|end| span.start < **end);
+        let within = end.map(|end| self.by_first_key.range::<Bytes, _>((Excluded(&span.start), Excluded(end))));
+        let (runs, span) = (self.before(&span.start).into_iter().chain(within.into_iter().flatten()), span.clone());
+        runs.filter(move |(_, run)| run.holds_any(&span)).map(|(_, run)| run.holder)
+    }
+
+    /// Releases those of the keys that `txn` holds in runs, and returns their number. Fastest if the keys ascend.
+    pub(super) fn release_keys<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes>) -> usize {
+        if !self.counts.contains_key(&txn) {
+            return 0;
+        }
+        let (mut keys, mut released) = (keys.peekable(), 0);
+        while let Some(key) = keys.next() {
+            let mut before = self.by_first_key.range_mut::<Bytes, _>(..=key);
+            let Some((first, run)) = before.next_back().filter(|(_, run)| run.holder.0 == txn) else { continue };
+            let (mut next, mut guess) = (Some(key), 0);
+            while let Some(key) = next {
+                if let Some(at) = run.find(key, guess) {
+                    run.release(at);
+                    (guess, released) = (at + 1, released + 1);
+                }
+                next = keys.next_if(|next| key < *next && &next[..] <= run.last());
+            }
+            if run.held == 0 {
+                let first = first.clone();
+                self.by_first_key.remove(&first);
+                self.counts.entry(txn).and_modify(|count| *count -= 1);
+                self.counts.retain(|_, count| *count > 0);
+            }
+        }
+        released
+    }
+
+    /// Removes and returns the runs of a transaction.
+    pub(super) fn release(&mut self, txn: TxnId) -> Vec<Run> {
+        if self.counts.remove(&txn).is_none() {
+            return Vec::new();
+        }
+        self.by_first_key.extract_if(.., |_, run| run.holder.0 == txn).map(|(_, run)| run).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::{Acquired, LockTable};
+    use super::*;
+    use crate::protocol::Patience;
+    use crate::sim::rng::Rng;
+
+    const KEYS: usize = 40;
+
+    fn key(number: usize) -> Bytes {
+        format!("k{number:02}").into()
+    }
+
+    fn some_keys(random: &Rng) -> Vec<Bytes> {
+        let first = random.below(KEYS);
+        (first..KEYS.min(first + 1 + random.below(12)))
+            .filter(|n| *n == first || random.below(3) > 0)
+            .map(key)
+            .collect()
+    }
+
+    /// One table gets runs where it can, and the other the same locks one by one. Nobody must see a difference.
+    #[test]
+    fn a_run_behaves_like_locks_on_its_keys() {
+        let mut runs_made = 0;
+        for seed in 0..300 {
+            let (random, mut tables) = (Rng::new(seed), [LockTable::default(), LockTable::default()]);
+            let mut waiting: Vec<[Acquired; 2]> = Vec::new();
+            for step in 0..60 {
+                let (now, txn) = (Duration::from_millis(step * 20), TxnId(1 + random.below(3) as u64));
+                let patience = Patience { txn: Some(txn), age: txn.0, holds_locks: true, limit_ms: 500 };
+                let keys = some_keys(&random);
+                match random.below(10) {
+                    0..=3 => {
+                        if tables[0].lock_run(txn, txn.0, &keys) {
+                            runs_made += 1;
+                            let mut locks = keys.iter().map(|key| tables[1].lock(now, txn, &patience, key));
+                            assert!(locks.all(|lock| matches!(lock, Acquired::Now)), "seed {seed}");
+                        }
+                    }
+                    4 => waiting.push(tables.each_mut().map(|table| table.lock(now, txn, &patience, &keys[0]))),
+                    5 => {
+                        let span = Span { start: keys[0].clone(), end: keys.get(2).cloned() };
+                        waiting.push(tables.each_mut().map(|table| table.lock_shared(now, txn, &patience, &span)));
+                    }
+                    6 => tables.iter_mut().for_each(|table| table.release_keys(now, txn, &keys)),
+                    7 => tables.iter_mut().for_each(|table| table.release_staged(txn, keys.iter())),
+                    8 => tables.iter_mut().for_each(|table| table.release(now, txn)),
+                    _ => tables.iter_mut().for_each(|table| table.expire(now, Duration::from_millis(100), &|_| false)),
+                }
+                let seen = tables.each_ref().map(|table| {
+                    let of_key = |key: Bytes| {
+                        let in_the_way = [false, true].map(|shared| table.in_the_way(txn, &key, shared));
+                        (table.holder(&key), table.forbids(&key, txn), in_the_way)
+                    };
+                    (Vec::from_iter((0..KEYS).map(key).map(of_key)), table.waits(), table.staged)
+                });
+                assert_eq!(seen[0], seen[1], "seed {seed}, step {step}");
+                waiting.retain_mut(|pair| {
+                    let granted = pair.each_mut().map(|acquired| match acquired {
+                        Acquired::Now => Ok(true),
+                        Acquired::Later(fate) => fate.try_recv().map(|fate| fate.is_ok()),
+                    });
+                    assert_eq!(granted[0], granted[1], "seed {seed}, step {step}");
+                    granted[0] == Err(tokio::sync::oneshot::error::TryRecvError::Empty)
+                });
+            }
+            (1..=3).for_each(|txn| tables[0].release(Duration::MAX / 2, TxnId(txn)));
+            assert!(tables[0].runs.by_first_key.is_empty() && tables[0].runs.counts.is_empty(), "seed {seed}");
+        }
+        assert!(runs_made > 1000, "{runs_made}");
+    }
+}
