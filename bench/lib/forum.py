@@ -47,14 +47,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="TEXT", help="run only statements whose names contain one of these")
     parser.add_argument("--scale", type=peers.positive, default=10, metavar="N", help="82,000 rows each (default: 10)")
     parser.add_argument("--seconds", type=float, default=1.5, metavar="S", help="for each statement (default: 1.5)")
-    parser.add_argument("--settle", type=float, default=30, metavar="S", help="pause after the load (default: 30)")
-    parser.add_argument("--no-load", action="store_true", help="the running servers already have the tables")
-    parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
-    parser.add_argument("--explain", action="store_true", help="print Quorate's plan for each statement")
-    arguments = parser.parse_args()
-    if arguments.no_load and not (arguments.quorate_url and arguments.postgres_url):
-        parser.error("--no-load needs --quorate-url and --postgres-url")
-    return arguments
+    return peers.parse_with_load_options(parser)
 
 
 def load(name: str, connection: Connection, setup: str, scale: int) -> None:

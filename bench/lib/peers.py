@@ -59,6 +59,18 @@ def argument_parser(name: str, description: str | None) -> argparse.ArgumentPars
     return parser
 
 
+def parse_with_load_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Adds the options of a benchmark that loads tables and compares statements, and parses the command line."""
+    parser.add_argument("--settle", type=float, default=30, metavar="S", help="pause after the load (default: 30)")
+    parser.add_argument("--no-load", action="store_true", help="the running servers already have the tables")
+    parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
+    parser.add_argument("--explain", action="store_true", help="print Quorate's plan for each statement")
+    arguments = parser.parse_intermixed_args()
+    if arguments.no_load and not (arguments.quorate_url and arguments.postgres_url):
+        parser.error("--no-load needs --quorate-url and --postgres-url")
+    return arguments
+
+
 @contextlib.contextmanager
 def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
     """Yields PostgreSQL and Quorate. Started here, they have equal caches, and PostgreSQL two synchronous standbys."""

@@ -1,7 +1,8 @@
 """Runs the 22 queries of TPC-H on PostgreSQL and Quorate in turn, and compares answers and the best times.
 
 Both servers have primary keys and an index on l_partkey. One client runs the queries at READ COMMITTED. Quorate gets no
-ANALYZE. Each scale has its own schema, such as tpch_0_1, and its own servers unless URLs are given.
+ANALYZE. Each scale has its own schema, such as tpch_0_1, and its own servers unless URLs are given. With
+--no-load, the tables may also be in public.
 
 The targets for ratios apply to the smallest scale. Each larger scale may take 1.2 times as long per row. The resident
 memory of every instance must stay within memory_limit. count(*) of lineitem is timed too, but has no target.
@@ -74,13 +75,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--scale", type=scale_factor, action="append", metavar="N", help="repeatable (default: 0.1)")
     parser.add_argument("--runs", type=peers.positive, default=3, metavar="N", help="of each query (default: 3)")
     parser.add_argument("--timeout", type=peers.positive, default=300, metavar="S", help="of one run (default: 300)")
-    parser.add_argument("--settle", type=float, default=30, metavar="S", help="pause after the load (default: 30)")
-    parser.add_argument("--no-load", action="store_true", help="the tables exist, in the scale's schema or in public")
-    parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
-    parser.add_argument("--explain", action="store_true", help="print Quorate's plan for each query")
-    arguments = parser.parse_intermixed_args()
-    if arguments.no_load and not (arguments.quorate_url and arguments.postgres_url):
-        parser.error("--no-load needs --quorate-url and --postgres-url")
+    arguments = peers.parse_with_load_options(parser)
     if not arguments.no_load and not arguments.tpch_rows:
         parser.error("loading needs --tpch-rows; use make bench-tpch, which builds that program")
     return arguments
