@@ -172,12 +172,12 @@ def compare(
             print_row(name, times)
             if query.in_target:
                 measured[query.name] = times
+            if arguments.explain:
+                for (line,) in connections[1].execute(f"EXPLAIN {query.text}"):
+                    print(f"      {line}")
         except (psycopg.Error, BenchmarkError) as error:
             failed += 1
             print(f"| {name:17} | FAILED: {str(error).splitlines()[0]}", flush=True)
-        if arguments.explain:
-            for (line,) in connections[1].execute(f"EXPLAIN {query.text}"):
-                print(f"      {line}")
     if measured:
         print_row("total", total([*measured.values()]))
     print(f"\nFailed queries: {failed}" if failed else "")

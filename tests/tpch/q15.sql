@@ -1,4 +1,4 @@
--- The specification's variant with a derived table: there are no views.
+-- The specification's variant with a CTE in place of the view, so that it is one statement.
 WITH revenue (supplier_no, total_revenue) AS (
     SELECT l_suppkey, sum(l_extendedprice * (1 - l_discount))
     FROM lineitem
