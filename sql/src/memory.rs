@@ -8,6 +8,7 @@ mod ddl;
 mod gateways;
 mod locks;
 mod marks;
+mod pages;
 mod past;
 
 use std::any::Any;
@@ -615,30 +616,16 @@ impl Transaction for MemoryTransaction {
         for set in sets {
             self.reads.replica_sets.insert(set as u32 + 1);
             self.ranges_read.extend(binds.then(|| (set, scan.range.clone())));
-            let mut merged: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
-            for (key, versions) in state.sets[set].range(scan.range.clone()) {
-                merged.insert(key.clone(), version_at(versions, snapshot));
-            }
             let writes = self.visible_writes(scan.client, &scan.range.start);
             let own = writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
             wrote |= own.clone().next().is_some();
-            merged.extend(own.map(|((_, key), value)| (key.clone(), value.clone())));
-            rows.extend(merged.into_iter().filter_map(|(key, value)| value.map(|value| (set, key, value))));
+            let Some(range) = pages::remaining(scan, set, from.as_ref()) else { continue };
+            let own = own.map(|((_, key), value)| (key, value));
+            let first = pages::first_rows(&state.sets[set], own, range, snapshot, scan.reverse);
+            rows.extend(first.into_iter().map(|(key, value)| (set, key, value)));
         }
         if scan.ordered || scan.reverse {
             rows.sort_by(|(_, a, _), (_, b, _)| if scan.reverse { b.cmp(a) } else { a.cmp(b) });
-        }
-        // A cursor names the last row given; own writes behind it since then change nothing.
-        if let Some(ScanCursor(cursor)) = from {
-            let (set, key) = (usize::from(cursor[0]), cursor.slice(1..));
-            let place = rows.iter().position(|(other, row, _)| {
-                if scan.ordered || scan.reverse {
-                    if scan.reverse { *row < key } else { *row > key }
-                } else {
-                    (*other, row) > (set, &key)
-                }
-            });
-            rows.drain(..place.unwrap_or(rows.len()));
         }
         let next = (rows.len() > PAGE_ROWS).then(|| {
             let (set, key, _) = &rows[PAGE_ROWS - 1];

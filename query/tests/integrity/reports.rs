@@ -13,7 +13,7 @@ use rand::{Rng as _, SeedableRng as _};
 use crate::rows_read::analyze;
 use crate::{run, seeds, session};
 
-fn in_session(test: impl AsyncFnOnce(&mut Session)) {
+pub(super) fn in_session(test: impl AsyncFnOnce(&mut Session)) {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
         let engine = Engine::new(&Options { memory: 64 << 20, spill: None }).unwrap();
         test(&mut session(MemoryDatabase::default(), engine)).await;
@@ -21,7 +21,7 @@ fn in_session(test: impl AsyncFnOnce(&mut Session)) {
 }
 
 /// The rows of a query with the scales of their numbers, or its error.
-async fn answer(session: &mut Session, sql: &str) -> Result<String, SqlState> {
+pub(super) async fn answer(session: &mut Session, sql: &str) -> Result<String, SqlState> {
     run(session, sql).await.map(|rows| format!("{rows:?}")).map_err(|error| error.code)
 }
 
@@ -232,7 +232,6 @@ fn a_date_column_is_estimated_against_a_timestamp() {
     });
 }
 
-/// The in-memory store is too slow to run this plan. Query 18 of the TPC-H test does.
 #[test]
 fn many_groups_in_key_order_need_no_hash_table() {
     in_session(async |session| {
@@ -241,8 +240,12 @@ fn many_groups_in_key_order_need_no_hash_table() {
                 FROM generate_series(1, 60000) g, generate_series(1, 1 + g % 2) n;
             ANALYZE";
         run(session, setup).await.unwrap();
-        let sql = "EXPLAIN SELECT sum(total) FROM (SELECT purchase, sum(quantity) total FROM line GROUP BY 1) p";
-        let plan = answer(session, sql).await.unwrap();
+        let sql = "SELECT count(*), sum(purchase * total) \
+            FROM (SELECT purchase, sum(quantity) total FROM line GROUP BY 1) p";
+        let plan = answer(session, &format!("EXPLAIN {sql}")).await.unwrap();
         assert!(plan.contains("Presorted Key"), "{plan}");
+        let weighted: i64 = (1..=60_000).flat_map(|g| (1..=1 + g % 2).map(move |n| g * (g % 1000 + n))).sum();
+        let expected = answer(session, &format!("SELECT 60000::int8, {weighted}::numeric")).await.unwrap();
+        assert_eq!(answer(session, sql).await.unwrap(), expected);
     });
 }

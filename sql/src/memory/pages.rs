@@ -1,0 +1,50 @@
+//! The rows that one replica set contributes to a page of a scan. The work does not grow with the stored rows.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::{PAGE_ROWS, Versions, version_at};
+use crate::storage::{Scan, ScanCursor};
+
+/// The keys that remain to be read in `set`; `None` if there are none. A cursor names the last row returned.
+pub(super) fn remaining(scan: &Scan, set: usize, from: Option<&ScanCursor>) -> Option<Range<Bytes>> {
+    let mut range = scan.range.clone();
+    if let Some(ScanCursor(cursor)) = from {
+        let (last_set, key) = (usize::from(cursor[0]), cursor.slice(1..));
+        if scan.reverse {
+            range.end = range.end.min(key);
+        } else if scan.ordered || set == last_set {
+            range.start = range.start.max([&key[..], &[0]].concat().into());
+        } else if set < last_set {
+            return None;
+        }
+    }
+    (range.start < range.end).then_some(range)
+}
+
+/// The first rows of `range` in the direction of the scan, under the transaction's `own` writes, in key order. Returns
+/// one more than a page holds, if there are that many.
+pub(super) fn first_rows<'w>(
+    stored: &BTreeMap<Bytes, Versions>,
+    own: impl Iterator<Item = (&'w Bytes, &'w Option<Bytes>)>,
+    range: Range<Bytes>,
+    snapshot: u64,
+    reverse: bool,
+) -> Vec<(Bytes, Bytes)> {
+    let own: Vec<_> = own.filter(|(key, _)| range.contains(*key)).collect();
+    let count = PAGE_ROWS + 1 + own.iter().filter(|(_, value)| value.is_none()).count();
+    let visible =
+        stored.range(range).filter_map(|(key, versions)| Some((key.clone(), version_at(versions, snapshot)?)));
+    let mut rows: BTreeMap<Bytes, Bytes> =
+        if reverse { visible.rev().take(count).collect() } else { visible.take(count).collect() };
+    for (key, value) in own {
+        match value {
+            Some(value) => rows.insert(key.clone(), value.clone()),
+            None => rows.remove(key),
+        };
+    }
+    let skipped = if reverse { rows.len().saturating_sub(PAGE_ROWS + 1) } else { 0 };
+    rows.into_iter().skip(skipped).take(PAGE_ROWS + 1).collect()
+}
