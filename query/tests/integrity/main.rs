@@ -6,6 +6,7 @@ mod ddl;
 mod inverted;
 mod pace;
 mod races;
+mod repeated_work;
 mod reports;
 mod rows_read;
 mod shaky;

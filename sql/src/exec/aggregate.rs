@@ -50,7 +50,7 @@ impl<'a> Groups<'a> {
         let (scope, grouping) = (run.scope(), self.grouping);
         let (mut key, mut arguments) = (Row::new(), Row::new());
         for row in &rows {
-            evaluate_into(&grouping.keys, &scope, row, &mut key)?;
+            Expr::eval_all(&grouping.keys, &scope, row, &mut key)?;
             let mut held = 0;
             for (state, call) in self.states_of(&key).iter_mut().zip(&grouping.aggregates) {
                 held += state.take(call, &scope, row, &mut arguments)?;
@@ -118,11 +118,6 @@ impl<'a> Groups<'a> {
     }
 }
 
-fn evaluate_into(exprs: &[Expr], scope: &Scope<'_>, row: &[Value], values: &mut Row) -> Result<(), Error> {
-    values.clear();
-    exprs.iter().try_for_each(|expr| expr.eval(scope, row).map(|value| values.push(value)))
-}
-
 impl State {
     fn new(call: &AggregateCall) -> State {
         State {
@@ -150,7 +145,7 @@ impl State {
             return Ok(0);
         }
         let mut held = 0;
-        evaluate_into(&call.arguments, scope, row, arguments)?;
+        Expr::eval_all(&call.arguments, scope, row, arguments)?;
         if let Some(seen) = &mut self.seen {
             let before = seen.memory();
             if !seen.insert(arguments) {

@@ -5,11 +5,11 @@ use std::ops::Deref;
 use super::Run;
 use crate::error::Error;
 use crate::plan::expression::{Scope, Slot};
+use crate::plan::operator::SMALL_WORK_MEMORY;
 
 /// An operator that cannot spill may exceed the work memory by this many times its part above the default, because
 /// restarting the whole query costs more than spilling one sort.
 const HASH_MEMORY_FACTOR: usize = 2;
-const SMALL_WORK_MEMORY: usize = 16 << 20;
 
 /// A statement's execution, with the arguments that the operators around a plan have bound for it.
 #[derive(Clone, Copy)]

@@ -12,6 +12,7 @@ mod nested_loop;
 mod partitions;
 mod row_table;
 mod sets;
+mod shared;
 mod sorted;
 mod subplans;
 
@@ -44,6 +45,7 @@ pub(super) enum OperatorState {
     HashJoin(hash_join::State),
     Subplans(subplans::State),
     Materialize(materialize::State),
+    Shared(shared::State),
     Append(sets::Append),
     Partitions(partitions::State),
     SetOperation(sets::SetOperation),
@@ -68,6 +70,7 @@ impl OperatorState {
             Operator::HashJoin(join) => OperatorState::HashJoin(hash_join::State::new(start(&join.outer)?)),
             Operator::Subplans(plan) => OperatorState::Subplans(subplans::State::new(start(&plan.input)?, hint)),
             Operator::Materialize(_) => OperatorState::Materialize(materialize::State::Unstarted(hint)),
+            Operator::Shared(_) => OperatorState::Shared(shared::State::Unstarted),
             Operator::Append(_) => OperatorState::Append(sets::Append::new(hint)),
             Operator::Partitions(scan) => OperatorState::Partitions(partitions::State::new(scan, frame, hint)),
             Operator::SetOperation(plan) => OperatorState::SetOperation(sets::SetOperation::new(start(&plan.left)?)),
@@ -108,6 +111,7 @@ impl OperatorState {
             }
             (State::Subplans(state), Plan::Subplans(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Materialize(state), Plan::Materialize(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::Shared(state), Plan::Shared(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Append(state), Plan::Append(plans)) => state.next(plans, frame, reader, demand).boxed(),
             (State::Partitions(state), Plan::Partitions(scan)) => state.next(scan, frame, reader, demand).boxed(),
             (State::SetOperation(state), Plan::SetOperation(plan)) => state.next(plan, frame, reader).boxed(),

@@ -261,6 +261,16 @@ impl Expr {
         self.value(scope, row).map(Cow::into_owned)
     }
 
+    /// Replaces the contents of `values` with the values of `exprs` for `row`.
+    ///
+    /// # Errors
+    /// As [`Expr::eval`].
+    #[inline]
+    pub fn eval_all(exprs: &[Expr], scope: &Scope<'_>, row: &[Value], values: &mut Vec<Value>) -> Result<(), Error> {
+        values.clear();
+        exprs.iter().try_for_each(|expr| expr.eval(scope, row).map(|value| values.push(value)))
+    }
+
     /// Whether it is true for `row`: neither false nor NULL. A conjunction stops at its first operand that is not true,
     /// which row-level security relies on.
     ///

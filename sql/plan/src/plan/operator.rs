@@ -14,6 +14,9 @@ use super::select::{SelectPlan, SortKey};
 use crate::catalog::Table;
 use crate::functions::BinaryFn;
 
+/// The work memory of a small instance. The bounds for operators that cannot spill grow with the part above it.
+pub const SMALL_WORK_MEMORY: usize = 16 << 20;
+
 /// An operator with its inputs.
 #[derive(Clone, Debug)]
 pub enum Operator {
@@ -21,6 +24,7 @@ pub enum Operator {
     HashJoin(HashJoin),
     Subplans(Subplans),
     Materialize(Materialize),
+    Shared(Shared),
     /// The rows of each plan in turn.
     Append(Vec<SelectPlan>),
     Partitions(PartitionScan),
@@ -167,6 +171,15 @@ pub struct Materialize {
     pub direct: Option<SelectPlan>,
 }
 
+/// One of several plans of a statement that have the same rows. The first to run keeps them for the others, if they fit
+/// in work memory.
+#[derive(Clone, Debug)]
+pub struct Shared {
+    /// The same for all of these plans, and different from every [`Materialize::id`].
+    pub id: usize,
+    pub input: SelectPlan,
+}
+
 /// The rows of several leaves of a partitioned table.
 #[derive(Clone, Debug)]
 pub struct PartitionScan {
@@ -261,6 +274,7 @@ impl Operator {
             Operator::WorkTable(_) => Vec::new(),
             Operator::Subplans(Subplans { input, .. })
             | Operator::Materialize(Materialize { input, .. })
+            | Operator::Shared(Shared { input, .. })
             | Operator::Expand(Expand { input, .. })
             | Operator::Window(Window { input, .. })
             | Operator::Unique(Unique { input, .. })

@@ -19,6 +19,7 @@ mod physical;
 mod policies;
 mod rewrite;
 mod search;
+mod shared_groups;
 mod subplans;
 mod system_tables;
 
@@ -33,7 +34,7 @@ use super::binder::{Binder, Prerequisite};
 use super::choice::Order;
 use super::estimate::{Estimate, Estimates};
 use super::expression::Expr;
-use super::operator::{Fallback, Operator};
+use super::operator::{Fallback, Operator, SMALL_WORK_MEMORY};
 use super::select::{SelectPlan, Source, conjunction};
 use super::write::InsertSource;
 use crate::context::EvalContext;
@@ -44,7 +45,6 @@ const HELD_BYTES_MAX: f64 = 8e6;
 /// With more work memory than the default, the bound rises by this many times the excess. The estimate is a sum over
 /// all operators and often too high, and a failed attempt costs little beside the time of the batch executor.
 const HELD_PER_WORK_MEMORY: f64 = 12.0;
-const SMALL_WORK_MEMORY: usize = 16 << 20;
 /// The values assumed for a LIMIT and an OFFSET that are parameters.
 const UNKNOWN_LIMIT: f64 = 50.0;
 
@@ -119,7 +119,19 @@ impl<'b, 'a> Optimizer<'b, 'a> {
             }
         }
         self.binder.prerequisites = prerequisites;
-        self.body(body)
+        self.body(body)?;
+        if let (Body::Select(plan), false) = (body, self.binder.has_parts()) {
+            let mut prerequisites = std::mem::take(&mut self.binder.prerequisites);
+            let init_plans = prerequisites.iter_mut().filter_map(|prerequisite| match prerequisite {
+                Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Exists(plan) => {
+                    Some(&mut **plan)
+                }
+                _ => None,
+            });
+            self.share_groups(init_plans.chain([plan]).collect());
+            self.binder.prerequisites = prerequisites;
+        }
+        Ok(())
     }
 
     fn body(&mut self, body: &mut Body) -> Result<(), Error> {

@@ -2,11 +2,12 @@
 //!
 //! If the plan says so, one side is read first, and its keys [filter](crate::plan::join_filter) the scan of the other.
 
-use super::row_table::{RowTable, evaluate_key};
+use super::row_table::RowTable;
 use super::{Output, Pulled, read_all, read_rest};
 use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, memory};
+use crate::plan::expression::Expr;
 use crate::plan::join_filter::column_of;
 use crate::plan::operator::{HashJoin, JoinSide, JoinType};
 use crate::program::KeyFilter;
@@ -156,7 +157,7 @@ impl State {
             }
             let Some(probe) = &mut self.current else {
                 let Some(row) = self.pending.next() else { return Ok(false) };
-                evaluate_key(&plan.outer_keys, &scope, &row, &mut self.key)?;
+                Expr::eval_all(&plan.outer_keys, &scope, &row, &mut self.key)?;
                 self.current = Some(Probe { row, candidate: table.find(&self.key), has_matched: false });
                 continue;
             };

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::row_table::{RowTable, evaluate_key};
+use super::row_table::RowTable;
 use super::{Output, Pulled};
 use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, memory};
+use crate::plan::expression::Expr;
 use crate::plan::operator::Materialize;
 use crate::value::Value;
 
@@ -18,8 +19,14 @@ const WORK_MEMORIES_MAX: usize = 4;
 #[derive(Default)]
 pub struct Materialized(Mutex<HashMap<usize, Arc<futures::lock::Mutex<Kept>>>>);
 
+impl Materialized {
+    pub(super) fn entry(&self, id: usize) -> Arc<futures::lock::Mutex<Kept>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default().clone()
+    }
+}
+
 #[derive(Default)]
-enum Kept {
+pub(super) enum Kept {
     #[default]
     Unread,
     /// A single run does not need the rows to be kept.
@@ -42,7 +49,7 @@ impl State {
             *self = match (table(plan, frame, reader).await?, &plan.direct) {
                 (Some(table), _) => {
                     let mut key = Vec::new();
-                    evaluate_key(&plan.values, &frame.scope(), &[], &mut key)?;
+                    Expr::eval_all(&plan.values, &frame.scope(), &[], &mut key)?;
                     let first = table.find(&key);
                     State::Kept(table, key, first)
                 }
@@ -67,7 +74,7 @@ impl State {
 
 /// The kept rows; `None` if this run has to read from storage.
 async fn table(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Option<Arc<RowTable>>, Error> {
-    let kept = frame.materialized.0.lock().unwrap_or_else(PoisonError::into_inner).entry(plan.id).or_default().clone();
+    let kept = frame.materialized.entry(plan.id);
     // Concurrent runs wait here for the one that reads the input.
     let mut kept = kept.lock().await;
     match &*kept {

@@ -22,17 +22,6 @@ pub(in crate::exec) struct RowTable {
     hasher: RandomState,
 }
 
-/// Evaluates `exprs` into `key`.
-pub(super) fn evaluate_key(
-    exprs: &[Expr],
-    scope: &Scope<'_>,
-    row: &[Value],
-    key: &mut Vec<Value>,
-) -> Result<(), Error> {
-    key.clear();
-    exprs.iter().try_for_each(|expr| expr.eval(scope, row).map(|value| key.push(value)))
-}
-
 impl RowTable {
     pub(super) fn new(rows: Vec<Row>, exprs: &[Expr], scope: &Scope<'_>) -> Result<RowTable, Error> {
         let mut keys = Vec::with_capacity(rows.len() * exprs.len());

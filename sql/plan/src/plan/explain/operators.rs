@@ -60,6 +60,10 @@ impl Describer<'_> {
             Operator::NestedLoop(join) => self.nested_loop(join),
             Operator::HashJoin(join) => self.hash_join(join),
             Operator::Materialize(materialize) => self.materialize(materialize),
+            Operator::Shared(shared) => {
+                let (input, row) = self.select(&shared.input);
+                (PlanNode::new("Materialize", "Shared result").over([input]), row)
+            }
             Operator::Segments(segments) => self.segments(segments),
             Operator::Fallback(fallback) => self.fallback(fallback),
             Operator::Subplans(subplans) => {

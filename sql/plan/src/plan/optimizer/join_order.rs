@@ -141,18 +141,31 @@ impl Optimizer<'_, '_> {
             columns.extend(self.uses(&relation.on).into_iter().chain(self.free_columns(&relation.rel)));
         }
         let mut search = Search { graph, need, columns, whole: HashMap::new(), lookups: HashMap::new() };
-        let mut best: Option<(f64, Start, Vec<Step>)> = None;
-        for start in self.starts(&mut search)? {
+        let starts = self.starts(&mut search)?;
+        let is_correlated =
+            |this: &Self, start: &Start| !this.free_columns(&graph.relations[start.relation].rel).is_empty();
+        let prefers_correlated =
+            need.goal.is_some() && need.order.is_empty() && starts.iter().any(|start| is_correlated(self, start));
+        let mut best: Option<(f64, bool, Start, Vec<Step>)> = None;
+        for start in starts {
             if best.is_some() && !self.explores() {
                 break;
             }
             let (steps, estimate) = self.steps_from(&start, &mut search)?;
-            let cost = estimate.cost_of(need.goal);
+            // A run without a match reads all of an uncorrelated first relation. Counting on an early match would risk
+            // quadratic time.
+            let reads_all = prefers_correlated && !is_correlated(self, &start);
+            let cost = if reads_all { estimate.total } else { estimate.cost_of(need.goal) };
             if best.as_ref().is_none_or(|(least, ..)| cost < *least) {
-                best = Some((cost, start, steps));
+                best = Some((cost, reads_all, start, steps));
             }
         }
-        best.map(|(_, start, steps)| self.build(start, steps, graph, need)).transpose()
+        let Some((_, reads_all, start, steps)) = best else { return Ok(None) };
+        let mut joined = self.build(start, steps, graph, need)?;
+        if reads_all {
+            joined.plan.estimates.result.startup = joined.estimate().total;
+        }
+        Ok(Some(joined))
     }
 
     fn starts(&mut self, search: &mut Search<'_>) -> Result<Vec<Start>, Error> {

@@ -1,6 +1,7 @@
 //! Planning the parts of a query that run repeatedly: subqueries in expressions, and the uncorrelated inputs of
 //! correlated plans, which are read once and kept.
 
+mod correlated_joins;
 mod row_checks;
 
 use super::Optimizer;
@@ -228,6 +229,12 @@ impl Optimizer<'_, '_> {
         })
     }
 
+    /// The sides of each [`Self::hash_key`]: those over `inner` columns, bound to `layout`, and the correlated ones.
+    fn bind_keys(&mut self, equalities: &[Expr], inner: &Columns, layout: &[Id]) -> (Vec<Expr>, Vec<Expr>) {
+        let sides: Vec<_> = equalities.iter().filter_map(|condition| self.hash_key(condition, inner)).collect();
+        sides.into_iter().map(|(key, value)| (self.bind(key, layout), self.bind(value, &[]))).unzip()
+    }
+
     /// A relation that runs a volatile plan once, however often it is read.
     pub(super) fn run_once(&mut self, input: Physical) -> Rel {
         let (estimate, columns) = (input.estimate(), input.layout);
@@ -245,6 +252,9 @@ impl Optimizer<'_, '_> {
             Rel::Filter { input, conditions } => (&**input, &conditions[..]),
             other => (other, &[][..]),
         };
+        if matches!(input, Rel::Join { .. }) && !self.free_columns(input).is_empty() {
+            return self.correlated_join(rel, need, loops);
+        }
         let is_cheap = matches!(input, Rel::Leaf { plan, .. } if plan.estimates.result.total < RUN || matches!(plan.source, Source::Operator(_)));
         if is_cheap || !self.free_columns(input).is_empty() || self.rel_is_volatile(input) {
             return Ok(None);
@@ -271,9 +281,28 @@ impl Optimizer<'_, '_> {
             };
             list.push(condition.clone());
         }
-        let columns = need.and(self.uses(equalities.iter().chain(&rest))).columns;
-        let input = with_conditions(input.clone(), constant);
-        let kept = self.plan_unordered(&input, &Need { columns, order: &[], goal: None, loops: None })?;
+        let keep = |this: &mut Self, constant: Vec<Expr>, rest: &[Expr]| {
+            let columns = need.and(this.uses(equalities.iter().chain(rest))).columns;
+            let input = with_conditions(input.clone(), constant);
+            this.plan_unordered(&input, &Need { columns, order: &[], goal: None, loops: None })
+        };
+        // If the runs together look up only a part of the rows, subplans run only for that part. An index does that
+        // already. Calls move with the subplans, which may guard them.
+        let (early, mut late) = self.split_by_cost(&constant);
+        let mut unchecked = None;
+        if late.iter().any(|condition| self.has_subplan(condition))
+            && late.iter().all(|condition| !self.has_subplan(condition) || self.runs_subplans_per_row(condition))
+            && !direct.as_ref().is_some_and(Physical::is_indexed)
+            && equalities.iter().chain(&rest).all(|condition| self.cannot_fail(condition))
+            && loops * self.selectivity(&equalities, &Vec::from_iter(own.iter().copied()), f64::MAX) < 1.0
+        {
+            late.extend(rest.iter().cloned());
+            unchecked = Some(keep(self, early, &late)?).filter(|kept| self.bytes(kept) <= super::HELD_BYTES_MAX);
+        }
+        let (kept, rest) = match unchecked {
+            Some(kept) => (kept, late),
+            None => (keep(self, constant, &rest)?, rest),
+        };
         let matching = self.add_filter(kept.clone(), &equalities);
         let (once, rows) = (kept.estimate().total + kept.estimate().rows * HASH_BUILD, matching.estimate().rows);
         let each = HASH_PROBE + rows * ROW;
@@ -285,12 +314,7 @@ impl Optimizer<'_, '_> {
         if direct.as_ref().is_some_and(is_cheaper) {
             return Ok(direct);
         }
-        let (mut keys, mut values) = (Vec::new(), Vec::new());
-        for (key, value) in equalities.iter().filter_map(|condition| self.hash_key(condition, &own)).collect::<Vec<_>>()
-        {
-            keys.push(self.bind(key, &kept.layout));
-            values.push(self.bind(value, &[]));
-        }
+        let (keys, values) = self.bind_keys(&equalities, &own, &kept.layout);
         let estimate = Estimate { rows, startup: once / loops, total: once / loops + each };
         let (held, direct) = (kept.held + self.bytes(&kept), Some(matching.plan));
         let materialize = Materialize { id: self.next_id(), input: kept.plan, keys, values, direct };
