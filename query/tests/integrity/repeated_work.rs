@@ -72,8 +72,8 @@ fn conditions_that_can_fail_stay_behind_their_guards() {
             ("part p JOIN offer o ON o.part = p.id WHERE p.id = s.id AND stock / (o.part - 1) >= 0", 300),
             // The subquery is false where the call would fail.
             (
-                "offer o WHERE o.supplier = s.id AND (SELECT o.stock > 0 FROM part WHERE id = o.part) \
-                 AND inverse(stock) >= 0",
+                "(SELECT * FROM offer o WHERE (SELECT o.stock > 0 FROM part WHERE id = o.part)) o \
+                 WHERE o.supplier = s.id AND inverse(stock) >= 0",
                 516,
             ),
         ] {
