@@ -218,6 +218,7 @@ fn may_come_twice(operation: &Operation) -> bool {
         Operation::Commit { .. }
             | Operation::Prepare { .. }
             | Operation::Stage { .. }
+            | Operation::Backfill(_)
             | Operation::Resolve { .. }
             | Operation::Lock { .. }
             | Operation::LockRows(_)

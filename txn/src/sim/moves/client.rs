@@ -65,7 +65,7 @@ impl Grid {
     }
 
     /// Whether the set has answered.
-    async fn refresh(&self, gateway: usize, set: SetId) -> bool {
+    pub(super) async fn refresh(&self, gateway: usize, set: SetId) -> bool {
         let Ok(read) = self.read_catalog(&self.world.coordinator_of(gateway), set).await else { return false };
         let mut known = self.known[gateway].lock();
         if read.version > known.version {

@@ -2,8 +2,9 @@
 //! real movers are killed and clients work. Sets that are declared dead may go on running, and everybody hears of it at another time.
 //!
 //! `client` is what sessions do with the map, `verdict` what must hold of all that was not declared lost. `QUORATE_MOVES_SEED` runs one seed;
-//! `QUORATE_RUNS` and `QUORATE_FIRST` count here too.
+//! `QUORATE_RUNS` and `QUORATE_FIRST` count here too. `backfill` builds an index in such a world.
 
+mod backfill;
 mod client;
 mod verdict;
 
