@@ -18,6 +18,7 @@ mod joins;
 mod pace;
 mod rows;
 mod sliding;
+mod spill;
 mod translate;
 mod width;
 
@@ -35,7 +36,7 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::prelude::SessionConfig;
 use quorate_sql::error::Error;
 use quorate_sql::exec::Frame;
-use quorate_sql::exec::relational::{self, RowSource};
+use quorate_sql::exec::relational::{self, RowSource, SpillFile};
 use quorate_sql::plan::relational::Node;
 use tokio::sync::mpsc;
 
@@ -155,5 +156,9 @@ impl relational::Engine for Engine {
         let Relation { plan, columns, types, .. } = translator.query(node)?;
         debug_assert_eq!(plan.schema().fields().len(), columns.len(), "a plan gives the columns that it says");
         Ok(Box::new(Rows::new(self.states.clone(), plan, types, shared, translator.leaves, wanted)))
+    }
+
+    fn spill_file(&self) -> Result<Box<dyn SpillFile>, Error> {
+        Ok(Box::new(spill::TemporaryFile::create(self.states.quick.runtime_env().disk_manager.clone())?))
     }
 }

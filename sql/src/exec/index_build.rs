@@ -10,13 +10,14 @@
 //! enforcing uniqueness meanwhile and stays as it was if the build fails. At the end it takes over the new entries.
 
 mod bulk;
+mod external_sort;
 mod sorted_run;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub(super) use external_sort::ExternalSort;
 use serde::{Deserialize, Serialize};
-pub(super) use sorted_run::SortedRun;
 
 use super::StatementContext;
 use super::old_rows::of_old_row;

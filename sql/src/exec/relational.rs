@@ -17,6 +17,29 @@ pub trait Engine: Send + Sync {
     /// # Errors
     /// 0A000 for what the engine cannot do; what evaluating constants reports.
     fn start(&self, node: &Node, run: &Frame<'_>) -> Result<Box<dyn RowSource>, Error>;
+
+    /// A new temporary file within the engine's disk budget.
+    ///
+    /// # Errors
+    /// 0A000 if the engine has no disk; those of the file system.
+    fn spill_file(&self) -> Result<Box<dyn SpillFile>, Error> {
+        Err(Error::unsupported("spilling to disk", "This host has no temporary files."))
+    }
+}
+
+/// A temporary file, which is deleted when dropped. Its methods block.
+pub trait SpillFile: Send {
+    /// Writes at the end. After an error, nothing more may be appended, but earlier bytes can still be read.
+    ///
+    /// # Errors
+    /// 53100 if the disk budget is used up; those of the file system.
+    fn append(&mut self, bytes: &[u8]) -> Result<(), Error>;
+
+    /// Fills `buffer` with the bytes at `offset`.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Error>;
 }
 
 /// The rows of a query.

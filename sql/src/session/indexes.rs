@@ -5,7 +5,7 @@ mod bulk;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use bulk::{RunEnd, fill_run};
+use bulk::{PassEnd, fill_pass};
 use bytes::Bytes;
 
 use super::Session;
@@ -29,8 +29,8 @@ const PAGES_OF_A_SNAPSHOT: usize = 64;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// So many transactions during one step show that others are writing. The builder then rests for as long as it has worked.
 const BUSY: u64 = 5;
-/// A failed run loses all its work, so after so many in a row the build keeps to row locks.
-const FAILED_RUNS_MAX: usize = 3;
+/// A failed pass loses all its work, so after so many in a row the build keeps to row locks.
+const FAILED_PASSES_MAX: usize = 3;
 /// Before a step that has lost a race is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -133,24 +133,28 @@ async fn fill(
     timer: &dyn Timer,
 ) -> Result<bool, Error> {
     let mut reported = Instant::now();
-    let (mut at_once, mut failed_runs) = (ROWS_AT_FIRST, 0);
+    let (mut at_once, mut failed_passes) = (ROWS_AT_FIRST, 0);
+    // Only a complete pass advances the stored position. After a failure, passes start short and double in length.
+    let mut runs_max = usize::MAX;
     loop {
         let rows_done = build.rows_done;
-        let run = if failed_runs < FAILED_RUNS_MAX {
-            Box::pin(fill_run(&mut build, &mut saw, context, timer)).await
+        let pass = if failed_passes < FAILED_PASSES_MAX {
+            Box::pin(fill_pass(runs_max, &mut build, &mut saw, context, timer)).await
         } else {
-            Ok(RunEnd::Unavailable)
+            Ok(PassEnd::Unavailable)
         };
-        match run {
-            Ok(RunEnd::Complete) => return Ok(true),
-            Ok(RunEnd::TakenOver) => return Ok(false),
-            Ok(RunEnd::Advanced) => {
-                failed_runs = 0;
+        match pass {
+            Ok(PassEnd::Complete) => return Ok(true),
+            Ok(PassEnd::TakenOver) => return Ok(false),
+            Ok(PassEnd::Advanced) => {
+                (failed_passes, runs_max) = (0, runs_max.saturating_mul(2));
                 continue;
             }
-            Ok(RunEnd::Unavailable) => {}
+            Ok(PassEnd::Unavailable) => {}
             // The locking path keeps its progress whatever interrupts it, so it does the next rows.
-            Err(error) if may_be_repeated(&error) => (build.rows_done, failed_runs) = (rows_done, failed_runs + 1),
+            Err(error) if may_be_repeated(&error) => {
+                (build.rows_done, failed_passes, runs_max) = (rows_done, failed_passes + 1, 1)
+            }
             Err(error) => return Err(error),
         }
         let Some(mut listing) = persist(timer, || build.listing(&*context.database)).await? else { return Ok(true) };

@@ -1,10 +1,9 @@
 //! Making indexes and filling them.
 
 use super::Editor;
-use crate::cancel::yield_now;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, admit_key};
 use crate::error::{Error, SqlState};
-use crate::exec::index_build::SortedRun;
+use crate::exec::index_build::ExternalSort;
 use crate::exec::old_rows::of_old_row;
 use crate::parse::TableName;
 use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
@@ -190,19 +189,16 @@ impl Editor<'_> {
         }
         let context = self.context.for_table(table, &self.context.catalog)?.into_owned();
         let bound = context.binder().bound_index(table, index)?;
-        let (mut rows, mut run) = (self.held_rows(table).await?, SortedRun::default());
+        let (mut rows, mut sort) = (self.held_rows(table).await?, ExternalSort::new(&self.context, usize::MAX));
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
                 for entry in bound.entries(table, &Scope::of(&context), &found.key, &found.row)? {
-                    run.push(entry.placement, &entry.key, &entry.value, entry.exclusive);
+                    sort.push(entry.placement, &entry.key, &entry.value, entry.exclusive);
                 }
             }
-            if run.is_full() {
-                self.write_run(&mut run).await?;
-            }
-            yield_now().await;
+            self.make_room(&mut sort).await?;
         }
-        self.write_run(&mut run).await?;
+        self.write_sorted(&mut sort).await?;
         if index.timing == Timing::NotDeferrable {
             return Ok(());
         }

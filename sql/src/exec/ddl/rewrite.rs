@@ -8,7 +8,7 @@ use crate::catalog::{Column, Successor, Table};
 use crate::error::Error;
 use crate::exec::Build;
 use crate::exec::evaluate::StoredEvaluator;
-use crate::exec::index_build::SortedRun;
+use crate::exec::index_build::ExternalSort;
 use crate::exec::old_rows::of_old_row;
 use crate::exec::row_writer::{KeyCheck, RowWriter};
 use crate::key;
@@ -89,9 +89,18 @@ impl Editor<'_> {
         self.build.insert(Build { table, index, process_id, rows_done: 0, from: None }).write(self.transaction).await
     }
 
-    /// Writes the records of a run in key order, and leaves it empty.
-    pub(super) async fn write_run(&mut self, run: &mut SortedRun) -> Result<(), Error> {
-        while let Some(chunk) = run.next_chunk() {
+    /// Prepares a sort for another page of records: spills it if it is full, or else writes its records.
+    pub(super) async fn make_room(&mut self, sort: &mut ExternalSort) -> Result<(), Error> {
+        yield_now().await;
+        while sort.spill_chunk() {
+            yield_now().await;
+        }
+        if sort.is_full() { self.write_sorted(sort).await } else { Ok(()) }
+    }
+
+    /// Writes the records of a sort in key order, and leaves it empty.
+    pub(super) async fn write_sorted(&mut self, sort: &mut ExternalSort) -> Result<(), Error> {
+        while let Some(chunk) = sort.next_chunk()? {
             for record in chunk {
                 self.transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?;
             }
@@ -104,7 +113,7 @@ impl Editor<'_> {
     async fn rekey_rows(&mut self, old: &Table, new: &Table) -> Result<(), Error> {
         let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
         let mut writer = RowWriter::new(as_owner.binder().target(Arc::new(new.clone()))?, KeyCheck::Storage);
-        let (codec, mut run, mut values) = (codec(old), SortedRun::default(), Vec::new());
+        let (codec, mut sort, mut values) = (codec(old), ExternalSort::new(&self.context, usize::MAX), Vec::new());
         let mut null_key = None;
         self.hold_rows(old).await?;
         let mut pages = Scan::of_all(old, old.storage_id).pages();
@@ -122,14 +131,11 @@ impl Editor<'_> {
                 }
                 let key = key::encode_key(new.storage_id, &values)?;
                 key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", new.name))?;
-                run.push(Placement::of_key(new, &key)?, &key, &value, true);
+                sort.push(Placement::of_key(new, &key)?, &key, &value, true);
             }
-            if run.is_full() {
-                self.write_run(&mut run).await?;
-            }
-            yield_now().await;
+            self.make_room(&mut sort).await?;
         }
-        self.write_run(&mut run).await?;
+        self.write_sorted(&mut sort).await?;
         // The writer rejects this row. It comes last because PostgreSQL reports a duplicate before a NULL.
         if let Some(value) = null_key {
             writer.change(None, Some(&mut codec.decode(&value)?), &as_owner, self.transaction).await?;

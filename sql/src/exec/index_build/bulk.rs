@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures::future::join;
 
-use super::{Build, Listed, Listing, SortedRun};
+use super::{Build, ExternalSort, Listed, Listing};
 use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::exec::StatementContext;
@@ -22,7 +22,7 @@ use crate::value::Value;
 /// Rows that need the locking path.
 type Rows = Vec<(Placement, Bytes)>;
 
-/// One run of entries, from one snapshot.
+/// One pass: entries from one snapshot, which are loaded in one ascending order.
 pub(crate) struct BulkLoad {
     listing: Listing,
     context: StatementContext,
@@ -30,7 +30,7 @@ pub(crate) struct BulkLoad {
     codec: RowCodec,
     /// The positions and ordinals of the columns that the index uses.
     columns: Vec<(usize, usize)>,
-    run: SortedRun,
+    sort: ExternalSort,
     /// Sorted while the previous chunk was in flight.
     next_chunk: Option<Vec<Record>>,
     /// Rows read so far.
@@ -40,8 +40,13 @@ pub(crate) struct BulkLoad {
 }
 
 impl Build {
-    /// `None` for a column type change, and if storage cannot load this table's entries in bulk at present.
-    pub(crate) async fn bulk_load(&self, context: &StatementContext) -> Result<Option<BulkLoad>, Error> {
+    /// Begins a pass of at most `runs_max` sorted runs. `None` for a column type change, and if storage cannot load
+    /// this table's entries in bulk at present.
+    pub(crate) async fn bulk_load(
+        &self,
+        runs_max: usize,
+        context: &StatementContext,
+    ) -> Result<Option<BulkLoad>, Error> {
         let Some(mut listing) = self.listing(&*context.database).await? else { return Ok(None) };
         let table = listing.table.clone();
         let Some(index) = table.index(self.index).filter(|_| listing.transaction.can_backfill(&table)) else {
@@ -51,17 +56,27 @@ impl Build {
         let bound = context.binder().bound_index(&table, index)?;
         let is_used = |at: &usize| index.has_expressions() || index.predicate.is_some() || index.uses(&table, *at);
         let columns = (0..table.columns.len()).filter(is_used).map(|at| (at, table.columns[at].id)).collect();
-        let (codec, run) = (codec(&table), SortedRun::default());
-        Ok(Some(BulkLoad { listing, context, bound, codec, columns, run, next_chunk: None, rows: 0, entries_left: 0 }))
+        let (codec, sort) = (codec(&table), ExternalSort::new(&context, runs_max));
+        Ok(Some(BulkLoad { listing, context, bound, codec, columns, sort, next_chunk: None, rows: 0, entries_left: 0 }))
     }
 }
 
 impl BulkLoad {
-    pub(crate) fn is_full(&self) -> bool {
-        self.run.is_full()
+    /// Makes room for more pages. While it returns `true`, it must be called again.
+    pub(crate) async fn spill_chunk(&mut self) -> bool {
+        let has_more = self.sort.spill_chunk();
+        if has_more {
+            yield_now().await;
+        }
+        has_more
     }
 
-    /// Adds the entries of a page to the run. Returns the rows that need the locking path, and where the scan resumes.
+    /// Whether the entries must be loaded before more pages are read.
+    pub(crate) fn is_full(&self) -> bool {
+        self.sort.is_full()
+    }
+
+    /// Adds the entries of a page to the sort. Returns the rows that need the locking path, and where the scan resumes.
     pub(crate) async fn read_page(&mut self, from: Option<Bytes>) -> Result<Listed, Error> {
         let Listing { table, transaction } = &mut self.listing;
         let page = transaction.scan(&Scan::of_all(table, table.storage_id), from.map(ScanCursor)).await?;
@@ -71,20 +86,21 @@ impl BulkLoad {
             self.codec.decode_into(&self.codec.view(&value)?, &self.columns, &mut row)?;
             match self.bound.entries(table, &Scope::of(&self.context), &key, &row) {
                 Ok(entries) => {
-                    entries.iter().for_each(|it| self.run.push(it.placement, &it.key, &it.value, it.exclusive))
+                    self.entries_left += entries.len() as u64;
+                    entries.iter().for_each(|it| self.sort.push(it.placement, &it.key, &it.value, it.exclusive));
                 }
                 // The row may have been corrected since the snapshot.
                 Err(_) => failed.push((Placement::of_key(table, &key)?, key)),
             }
         }
-        self.entries_left = self.run.len() as u64;
         yield_now().await;
         Ok((failed, page.next.map(|cursor| cursor.0)))
     }
 
     /// Loads the next entries in key order. Returns the rows that need the locking path, or `None` at the end.
     pub(crate) async fn write_chunk(&mut self) -> Result<Option<Rows>, Error> {
-        let Some(chunk) = self.next_chunk.take().or_else(|| self.run.next_chunk()) else { return Ok(None) };
+        let chunk = if self.next_chunk.is_some() { self.next_chunk.take() } else { self.sort.next_chunk()? };
+        let Some(chunk) = chunk else { return Ok(None) };
         self.entries_left -= chunk.len() as u64;
         let (mut entries, mut repeated) = (Vec::<(Placement, StoredRow)>::with_capacity(chunk.len()), Vec::new());
         for Record { placement, key, value, .. } in chunk {
@@ -98,10 +114,10 @@ impl BulkLoad {
         let sort_next = async {
             // Lets the batches leave first.
             yield_now().await;
-            self.run.next_chunk()
+            self.sort.next_chunk()
         };
         let (left_out, next_chunk) = join(transaction.backfill(table, entries), sort_next).await;
-        self.next_chunk = next_chunk;
+        self.next_chunk = next_chunk?;
         repeated.extend(left_out?);
         let mut rows = rows_named(table, &self.bound.index, &repeated)?;
         // Many entries of an inverted index name the same row.

@@ -1,7 +1,4 @@
 //! A bounded run of rows or index entries, which come in any order and leave in key order.
-//!
-//! Stores take ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their write
-//! buffers are appended to. A table that exceeds one run is written in several, so nothing is spilled to disk.
 
 use std::cmp::Ordering;
 
@@ -19,8 +16,13 @@ const RUN_RECORDS: usize = (1 << 20) - (16 << 10);
 /// Keys and values are packed into blocks of this size.
 const BLOCK_BYTES: usize = 256 << 10;
 /// Bounds of a chunk.
-const CHUNK_RECORDS: usize = 24 << 10;
-const CHUNK_BYTES: usize = 3 << 20;
+pub(super) const CHUNK_RECORDS: usize = 24 << 10;
+pub(super) const CHUNK_BYTES: usize = 3 << 20;
+
+/// The memory that a run may take on this instance.
+pub(super) fn run_bytes() -> usize {
+    (quorate_budget::limit() / MEMORY_SHARE).clamp(RUN_BYTES.0, RUN_BYTES.1)
+}
 
 /// One record, whose key and value lie in a block.
 struct Item {
@@ -36,7 +38,7 @@ struct Item {
 
 /// The records of one storage id.
 #[derive(Default)]
-pub(in crate::exec) struct SortedRun {
+pub(super) struct SortedRun {
     items: Vec<Item>,
     blocks: Vec<Bytes>,
     open: Vec<u8>,
@@ -48,20 +50,15 @@ pub(in crate::exec) struct SortedRun {
 }
 
 impl SortedRun {
-    pub(in crate::exec) fn len(&self) -> usize {
-        self.items.len()
-    }
-
     /// Whether it should be emptied before more is added: also earlier if others need the memory.
-    pub(in crate::exec) fn is_full(&self) -> bool {
-        let (least, most) = RUN_BYTES;
-        self.bytes >= (quorate_budget::limit() / MEMORY_SHARE).clamp(least, most)
+    pub(super) fn is_full(&self, bytes_max: usize) -> bool {
+        self.bytes >= bytes_max
             || self.items.len() >= RUN_RECORDS
-            || (self.bytes >= least && quorate_budget::admit(self.bytes).is_err())
+            || (self.bytes >= RUN_BYTES.0 && quorate_budget::admit(self.bytes).is_err())
     }
 
     /// Adds a record. All must be added before the first is taken.
-    pub(in crate::exec) fn push(&mut self, placement: Placement, key: &[u8], value: &[u8], exclusive: bool) {
+    pub(super) fn push(&mut self, placement: Placement, key: &[u8], value: &[u8], exclusive: bool) {
         let length = key.len() + value.len();
         if self.open.len() + length > self.open.capacity() {
             self.close_block();
@@ -95,7 +92,7 @@ impl SortedRun {
     /// The next records in key order. At the end it returns `None`, and is empty again.
     ///
     /// Each call sorts only as much as it returns, and partitions the rest as far as that needs.
-    pub(in crate::exec) fn next_chunk(&mut self) -> Option<Vec<Record>> {
+    pub(super) fn next_chunk(&mut self) -> Option<Vec<Record>> {
         if self.taken == self.items.len() {
             *self = SortedRun::default();
             return None;

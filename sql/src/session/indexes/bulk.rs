@@ -1,4 +1,4 @@
-//! Drives the bulk path of an index build, one sorted run at a time, and reports its progress.
+//! Drives the bulk path of an index build, one sorted pass at a time, and reports its progress.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +15,8 @@ const BUSY_RATE: f64 = 500.0;
 /// A chunk is itself committed in up to so many transactions.
 const OWN_COMMITS: u64 = 16;
 
-/// How a run has ended.
-pub(super) enum RunEnd {
+/// How a pass has ended.
+pub(super) enum PassEnd {
     /// The index is complete.
     Complete,
     /// The build's position has advanced, and more rows follow.
@@ -27,7 +27,7 @@ pub(super) enum RunEnd {
     Unavailable,
 }
 
-/// One run in progress.
+/// One pass in progress.
 struct Driver<'a> {
     build: &'a mut Build,
     /// As in [`super::fill`].
@@ -38,14 +38,15 @@ struct Driver<'a> {
     at_once: usize,
 }
 
-/// Builds the entries of as many rows as fit into one run. After a retryable error the run can be repeated.
-pub(super) async fn fill_run(
+/// Builds the entries of as many rows as fit into `runs_max` sorted runs. After a retryable error it can be repeated.
+pub(super) async fn fill_pass(
+    runs_max: usize,
     build: &mut Build,
     saw: &mut Option<Build>,
     context: &StatementContext,
     timer: &dyn Timer,
-) -> Result<RunEnd, Error> {
-    let Some(mut load) = build.bulk_load(context).await? else { return Ok(RunEnd::Unavailable) };
+) -> Result<PassEnd, Error> {
+    let Some(mut load) = build.bulk_load(runs_max, context).await? else { return Ok(PassEnd::Unavailable) };
     let (done_before, mut from) = (build.rows_done, build.from.clone());
     let mut driver = Driver { build, saw, context, timer, reported: None, at_once: ROWS_AT_FIRST };
     // A row counts half when it is read and half when it is written, so that the progress moves in both phases.
@@ -53,7 +54,13 @@ pub(super) async fn fill_run(
         let (failed, next) = load.read_page(from).await?;
         from = next;
         if !driver.advance(&failed, done_before + load.rows / 2).await? {
-            return Ok(RunEnd::TakenOver);
+            return Ok(PassEnd::TakenOver);
+        }
+        while from.is_some() && load.spill_chunk().await {
+            // Progress that stands still is taken for a stalled build.
+            if !driver.advance(&[], driver.build.rows_done + 1).await? {
+                return Ok(PassEnd::TakenOver);
+            }
         }
         if from.is_none() || load.is_full() {
             break;
@@ -65,15 +72,16 @@ pub(super) async fn fill_run(
         let Some(left_out) = load.write_chunk().await? else { break };
         let by_others = context.database.write_count().saturating_sub(commits + OWN_COMMITS);
         rest_if_busy(began.elapsed(), by_others, timer).await;
-        if !driver.advance(&left_out, done_before + load.rows - load.rows * load.entries_left / entries / 2).await? {
-            return Ok(RunEnd::TakenOver);
+        let rows_left = (load.rows as f64 * load.entries_left as f64 / entries as f64 / 2.0) as u64;
+        if !driver.advance(&left_out, done_before + load.rows - rows_left).await? {
+            return Ok(PassEnd::TakenOver);
         }
     }
     if from.is_none() {
-        return Ok(RunEnd::Complete);
+        return Ok(PassEnd::Complete);
     }
     (driver.build.from, driver.reported) = (from, None);
-    Ok(if driver.advance(&[], done_before + load.rows).await? { RunEnd::Advanced } else { RunEnd::TakenOver })
+    Ok(if driver.advance(&[], done_before + load.rows).await? { PassEnd::Advanced } else { PassEnd::TakenOver })
 }
 
 async fn rest_if_busy(worked: Duration, commits: u64, timer: &dyn Timer) {
