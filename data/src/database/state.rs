@@ -64,6 +64,7 @@ pub(crate) struct DatabaseState {
     pub(crate) board: Board,
     pub(crate) roles: Arc<RoleCache>,
     pub(crate) databases: SharedDatabases,
+    pub(crate) engine: SharedEngine,
     pub(crate) ctype: Ctype,
     /// The instances of the grid.
     pub(crate) gateways: RwLock<Vec<u32>>,
@@ -82,8 +83,11 @@ pub struct SharedState {
     pub roles: Arc<RoleCache>,
     /// The grid's databases, for statements about them. Set before any database exists here.
     pub databases: SharedDatabases,
+    /// The instance's batch executor. Index builds without a client spill through it.
+    pub engine: SharedEngine,
 }
 
+type SharedEngine = Arc<std::sync::OnceLock<Arc<dyn quorate_sql::exec::relational::Engine>>>;
 type SharedDatabases = Arc<std::sync::OnceLock<Arc<dyn storage::databases::Databases>>>;
 
 /// Which slots the transactions of a session may use.
@@ -113,7 +117,7 @@ impl DatabaseState {
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        SharedState { all, roles, databases }: SharedState,
+        SharedState { all, roles, databases, engine }: SharedState,
         clock: Arc<Clock>,
         config: Config,
     ) -> Self {
@@ -131,6 +135,7 @@ impl DatabaseState {
             all,
             roles,
             databases,
+            engine,
             ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
             gateway,
             coordinator,

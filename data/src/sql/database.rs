@@ -44,7 +44,7 @@ pub(crate) fn own_session(database: &Arc<DatabaseState>, access: Access) -> Resu
         process_id: 0,
         startup_parameters: Vec::new(),
         work_memory: OWN_WORK_MEMORY,
-        engine: Arc::new(NoEngine),
+        engine: database.engine.get().cloned().unwrap_or_else(|| Arc::new(NoEngine)),
     };
     let mut session = Session::new(
         Arc::new(Database { inner: database.clone(), access, tasks: Vec::new() }),

@@ -11,7 +11,15 @@ use quorate_txn::protocol::{SetId, Write};
 
 use super::SessionTransaction;
 use crate::database::errors::require_disk_space;
-use crate::store::catalog::table_key;
+use crate::store::catalog::{CatalogSnapshot, table_key};
+
+/// The table's catalog row in `newest`, unless slots have moved since `routing` or the index with this storage id is no
+/// longer being built. The row changes in either case, so it guards against both.
+fn guard_in(newest: &CatalogSnapshot, routing: u64, table: u32, storage_id: u32) -> Option<Bytes> {
+    let indexes = &newest.catalog.table_by_id(table)?.indexes;
+    let is_building = indexes.iter().any(|index| index.building && index.storage_id == storage_id);
+    newest.rows.get(&table).filter(|_| is_building && newest.map.routing == routing).cloned()
+}
 
 impl SessionTransaction {
     /// Whether each entry has exactly one set. Entries of duplicated tables and moving slots need a two-phase commit.
@@ -21,16 +29,6 @@ impl SessionTransaction {
             && Placement::of_all(table) == Placement::AllSlots
             && map.closed.is_empty()
             && map.slots().all(|(slot, _)| map.target(slot).is_none())
-    }
-
-    /// The table's newest known catalog row, unless slots have moved since this transaction's snapshot or the index
-    /// with this storage id is no longer being built. The row changes in either case, so it guards against both.
-    fn backfill_guard(&self, table: &Table, storage_id: u32) -> Option<Bytes> {
-        let newest = self.database.known();
-        let indexes = &newest.catalog.table_by_id(table.id)?.indexes;
-        let is_building = indexes.iter().any(|index| index.building && index.storage_id == storage_id);
-        let has_same_routing = newest.map.routing == self.known.map.routing && self.has_plain_routing(table);
-        newest.rows.get(&table.id).filter(|_| is_building && has_same_routing).cloned()
     }
 
     /// See [`quorate_sql::storage::Transaction::backfill`].
@@ -44,7 +42,9 @@ impl SessionTransaction {
         let Some(storage) = entries.first().and_then(|(_, entry)| storage_id(&entry.key)) else {
             return Ok(Vec::new());
         };
-        let mut guard = self.backfill_guard(table, storage).ok_or_else(super::changed_catalog)?;
+        let routing = self.known.map.routing;
+        let guard = guard_in(&self.database.known(), routing, table.id, storage);
+        let mut guard = guard.filter(|_| self.has_plain_routing(table)).ok_or_else(super::changed_catalog)?;
         let mut by_set = BTreeMap::<SetId, Vec<Write>>::new();
         for (placement, StoredRow { key, value }) in entries {
             let Placement::Slot(slot) = placement else { return Err(Error::internal("an index entry has no slot")) };
@@ -61,9 +61,54 @@ impl SessionTransaction {
             }
             // Other DDL on the table, such as a second index build, must not cost the whole pass.
             self.database.refresh_anywhere().await?;
-            guard = self.backfill_guard(table, storage).filter(|newer| *newer != guard).ok_or(error)?;
+            guard = guard_in(&self.database.known(), routing, table.id, storage)
+                .filter(|newer| *newer != guard)
+                .ok_or(error)?;
         };
         let entry = |write: Write| StoredRow { key: write.key, value: write.value.unwrap_or_default() };
         Ok(left_out.into_iter().map(entry).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_sql::catalog::{Catalog, Description, Index, PrimaryKey};
+    use quorate_txn::distribution::Map;
+
+    use super::*;
+    use crate::store::catalog::VersionRow;
+
+    const TABLE: u32 = 20_000;
+    const STORAGE: u32 = 20_001;
+
+    fn index(id: u32, storage_id: u32, building: bool) -> Index {
+        let primary_key = Some(PrimaryKey { name: format!("i{id}"), columns: Vec::new() });
+        let any = Table { primary_key, ..Table::new(TABLE, "t") }.row_index().expect("it has a primary key");
+        Index { id, storage_id, building, ..any }
+    }
+
+    /// The guard for a pass that began at routing 0. Without `indexes`, the table was dropped.
+    fn guard_after(routing: u64, indexes: Option<Vec<Index>>) -> Option<Bytes> {
+        let mut newest = CatalogSnapshot::new(VersionRow::FIRST, [], &Map::first(vec![1])).expect("it is empty");
+        newest.map.routing = routing;
+        if let Some(indexes) = indexes {
+            let table = Description::Table(Table { indexes, ..Table::new(TABLE, "t") });
+            newest.catalog = Arc::new(Catalog::new(2, [table]));
+            newest.rows.insert_mut(TABLE, Bytes::from_static(b"newest"));
+        }
+        guard_in(&newest, 0, TABLE, STORAGE)
+    }
+
+    #[test]
+    fn a_pass_outlives_other_ddl_but_not_a_move_or_the_end_of_its_build() {
+        let (own, other) = (index(STORAGE, STORAGE, true), index(20_002, 20_002, true));
+        assert_eq!(guard_after(0, Some(vec![other.clone(), own.clone()])), Some(Bytes::from_static(b"newest")));
+        assert_eq!(guard_after(1, Some(vec![own])), None, "slots have moved");
+        assert_eq!(guard_after(0, Some(vec![index(STORAGE, 20_003, true)])), None, "TRUNCATE or REINDEX");
+        assert_eq!(guard_after(0, Some(vec![index(STORAGE, STORAGE, false)])), None, "another builder has finished");
+        assert_eq!(guard_after(0, Some(vec![other])), None, "DROP INDEX");
+        assert_eq!(guard_after(0, None), None, "DROP TABLE");
     }
 }

@@ -88,9 +88,10 @@ impl KnownDatabases {
         self.state.write().surroundings = Some(surroundings);
     }
 
-    /// Says whose sessions use the databases; once.
-    pub fn serve(&self, gateway: &Arc<Gateway>) {
-        let first = self.gateway.set(Arc::downgrade(gateway)).is_ok();
+    /// Sets the gateway whose sessions use the databases, and its batch executor. Called once.
+    pub fn serve(&self, gateway: &Arc<Gateway>, engine: Arc<quorate_query::Engine>) {
+        let first =
+            self.gateway.set(Arc::downgrade(gateway)).is_ok() && self.state.read().shared.engine.set(engine).is_ok();
         assert!(first, "databases are served by one gateway");
     }
 

@@ -282,7 +282,7 @@ impl Instance {
             self.stop.now.clone().run_until_cancelled_owned(spill::keep_updating(self.disk.clone(), engine.clone())),
         );
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine.clone()));
-        self.databases.serve(&gateway);
+        self.databases.serve(&gateway, engine.clone());
         let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
         let doors = self.stop.now.child_token();
         self.tasks.spawn(gateway.clone().serve(sql_listener, doors.clone()));

@@ -52,8 +52,10 @@ impl Session {
     /// # Errors
     /// 23505 and others of the rows, after which the index is gone; those of transactions, after which the build is left to whoever comes next.
     pub async fn continue_build(&mut self, build: Build) -> Result<bool, Error> {
+        // The rows of an unfinished first pass are read again.
+        let rows_done = if build.from.is_some() { build.rows_done } else { 0 };
         match fill(
-            Build { process_id: 0, ..build.clone() },
+            Build { process_id: 0, rows_done, ..build.clone() },
             Some(build.clone()),
             &self.own_context(),
             &*self.environment.timer,

@@ -291,6 +291,33 @@ async fn keys_and_indexes_are_built_in_bulk_and_beside_writers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn indexes_that_exceed_memory_are_merged_from_disk_or_built_in_several_passes() {
+    // A run takes 12.8 MiB, and each index has 25. The disk suffices for one build at a time.
+    let config = "memory_limit = '128MiB'\nspill_limit = '52MiB'".to_owned();
+    let grid = Grid::start_with(Options { config, ..Options::default() }).await;
+    let rows = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT i, i FROM generate_series(1, 24000) i";
+    let [mut first, ..] = sessions_with(&grid, rows).await;
+    let mut second = grid.session(1);
+    let index = "CREATE INDEX ON t (repeat(md5(n::text), 32))";
+    first.batch(&format!("BEGIN; {index}; COMMIT")).await.unwrap();
+    let spilled = "SELECT sum(temp_blks_written) * 8192 FROM pg_stat_statements";
+    let in_block = first.number(spilled).await.unwrap();
+    assert!((10 << 20..26 << 20).contains(&in_block), "{in_block} bytes");
+
+    let load = Load::start(&grid, 1, |rng| format!("UPDATE t SET n = -n WHERE id = {}", rng.random_range(1..24_000)));
+    load.progress(10).await;
+    // Each changes the table's catalog row while the other loads its entries.
+    let named = ["a", "b"].map(|name| index.replace("ON", &format!("{name} ON")));
+    let (a, b) = tokio::join!(first.batch(&named[0]), second.batch(&named[1]));
+    assert!(a.is_ok() && b.is_ok(), "{a:?} {b:?}");
+    let (_, failures) = load.finish().await;
+    assert!(failures.iter().all(Failure::is_retryable), "{failures:?}");
+    let online = first.number(spilled).await.unwrap() - in_block;
+    assert!(online > 10 << 20, "{online} bytes");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_delete_in_a_block_waits_for_locks_and_holds_its_rows() {
     let options = Options { config: "transaction_memory = '1MiB'".to_owned(), ..Options::default() };
     let grid = Grid::start_with(options).await;

@@ -1,8 +1,8 @@
 //! Sorts more rows or index entries than fit into memory: spills full runs to one temporary file, and merges them.
 //!
 //! Stores take ascending keys much faster than scattered ones: one iterator replaces a lookup per key, and their files
-//! do not overlap. Spilling is therefore only an optimization. If it fails, the sort is full, and the caller writes what
-//! it has and begins another pass.
+//! do not overlap. Spilling is therefore only an optimization. If it fails, the sort is full, and the caller writes
+//! its records and begins another pass.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
