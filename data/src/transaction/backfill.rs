@@ -2,14 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use quorate_sql::catalog::{DESCRIPTOR_LEVEL, Table};
 use quorate_sql::error::Error;
+use quorate_sql::key::storage_id;
 use quorate_sql::storage::{Placement, StoredRow};
 use quorate_txn::protocol::{SetId, Write};
 
 use super::SessionTransaction;
 use crate::database::errors::require_disk_space;
-use crate::store::catalog::table_key;
+use crate::store::catalog::{CatalogSnapshot, table_key};
+
+/// The table's catalog row in `newest`, unless slots have moved since `routing` or the index with this storage id is no
+/// longer being built. The row changes in either case, so it guards against both.
+fn guard_in(newest: &CatalogSnapshot, routing: u64, table: u32, storage_id: u32) -> Option<Bytes> {
+    let indexes = &newest.catalog.table_by_id(table)?.indexes;
+    let is_building = indexes.iter().any(|index| index.building && index.storage_id == storage_id);
+    newest.rows.get(&table).filter(|_| is_building && newest.map.routing == routing).cloned()
+}
 
 impl SessionTransaction {
     /// Whether each entry has exactly one set. Entries of duplicated tables and moving slots need a two-phase commit.
@@ -29,17 +39,76 @@ impl SessionTransaction {
     ) -> Result<Vec<StoredRow>, Error> {
         self.uses(table.id);
         self.compare_pending().await?;
-        // The table's row changes with its indexes and with the map, so it guards both.
-        let descriptor = self.known.rows.get(&table.id).filter(|_| self.has_plain_routing(table)).cloned();
-        let descriptor = descriptor.ok_or_else(super::changed_catalog)?;
+        let Some(storage) = entries.first().and_then(|(_, entry)| storage_id(&entry.key)) else {
+            return Ok(Vec::new());
+        };
+        let routing = self.known.map.routing;
+        let guard = guard_in(&self.database.known(), routing, table.id, storage);
+        let mut guard = guard.filter(|_| self.has_plain_routing(table)).ok_or_else(super::changed_catalog)?;
         let mut by_set = BTreeMap::<SetId, Vec<Write>>::new();
         for (placement, StoredRow { key, value }) in entries {
             let Placement::Slot(slot) = placement else { return Err(Error::internal("an index entry has no slot")) };
             by_set.entry(self.known.map.owner(slot)).or_default().push(Write { key, value: Some(value), insert: true });
         }
         by_set.keys().try_for_each(|set| require_disk_space(*set, &self.database.router))?;
-        let left_out = self.txn.backfill((table_key(table.id), descriptor), by_set).await.map_err(self.fail())?;
+        let left_out = loop {
+            let error = match self.txn.backfill((table_key(table.id), guard.clone()), by_set.clone()).await {
+                Ok(left_out) => break left_out,
+                Err(error) => self.fail()(error),
+            };
+            if !error.is_retryable() {
+                return Err(error);
+            }
+            // Other DDL on the table, such as a second index build, must not cost the whole pass.
+            self.database.refresh_anywhere().await?;
+            guard = guard_in(&self.database.known(), routing, table.id, storage)
+                .filter(|newer| *newer != guard)
+                .ok_or(error)?;
+        };
         let entry = |write: Write| StoredRow { key: write.key, value: write.value.unwrap_or_default() };
         Ok(left_out.into_iter().map(entry).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_sql::catalog::{Catalog, Description, Index, PrimaryKey};
+    use quorate_txn::distribution::Map;
+
+    use super::*;
+    use crate::store::catalog::VersionRow;
+
+    const TABLE: u32 = 20_000;
+    const STORAGE: u32 = 20_001;
+
+    fn index(id: u32, storage_id: u32, building: bool) -> Index {
+        let primary_key = Some(PrimaryKey { name: format!("i{id}"), columns: Vec::new() });
+        let any = Table { primary_key, ..Table::new(TABLE, "t") }.row_index().expect("it has a primary key");
+        Index { id, storage_id, building, ..any }
+    }
+
+    /// The guard for a pass that began at routing 0. Without `indexes`, the table was dropped.
+    fn guard_after(routing: u64, indexes: Option<Vec<Index>>) -> Option<Bytes> {
+        let mut newest = CatalogSnapshot::new(VersionRow::FIRST, [], &Map::first(vec![1])).expect("it is empty");
+        newest.map.routing = routing;
+        if let Some(indexes) = indexes {
+            let table = Description::Table(Table { indexes, ..Table::new(TABLE, "t") });
+            newest.catalog = Arc::new(Catalog::new(2, [table]));
+            newest.rows.insert_mut(TABLE, Bytes::from_static(b"newest"));
+        }
+        guard_in(&newest, 0, TABLE, STORAGE)
+    }
+
+    #[test]
+    fn a_pass_outlives_other_ddl_but_not_a_move_or_the_end_of_its_build() {
+        let (own, other) = (index(STORAGE, STORAGE, true), index(20_002, 20_002, true));
+        assert_eq!(guard_after(0, Some(vec![other.clone(), own.clone()])), Some(Bytes::from_static(b"newest")));
+        assert_eq!(guard_after(1, Some(vec![own])), None, "slots have moved");
+        assert_eq!(guard_after(0, Some(vec![index(STORAGE, 20_003, true)])), None, "TRUNCATE or REINDEX");
+        assert_eq!(guard_after(0, Some(vec![index(STORAGE, STORAGE, false)])), None, "another builder has finished");
+        assert_eq!(guard_after(0, Some(vec![other])), None, "DROP INDEX");
+        assert_eq!(guard_after(0, None), None, "DROP TABLE");
     }
 }
