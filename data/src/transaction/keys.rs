@@ -155,6 +155,7 @@ impl SessionTransaction {
         if keys.len() < SCANNED_ROWS_MIN || self.partial.allowed {
             return Ok(0);
         }
+        self.shortcut = None;
         self.relies_on_map().await;
         let owner = |(placement, _): &(Placement, Bytes)| match placement {
             Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.known.map.owner(*slot)),

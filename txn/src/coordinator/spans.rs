@@ -66,7 +66,7 @@ impl SpanSet {
 
     /// Adds single keys that ascend. If they would be joined anyway, neighbours in one table are joined at once.
     pub(crate) fn points(&mut self, points: &[Span]) {
-        let joined = if self.spans.len() + points.len() > SPANS_MAX { POINTS_JOINED } else { 1 };
+        let joined = if self.spans.len() + points.len() >= 2 * SPANS_MAX { POINTS_JOINED } else { 1 };
         for table in points.chunk_by(|a, b| table_prefix(&a.start) == table_prefix(&b.start)) {
             for points in table.chunks(joined) {
                 match points {

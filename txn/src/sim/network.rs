@@ -222,6 +222,7 @@ fn may_come_twice(operation: &Operation) -> bool {
             | Operation::Resolve { .. }
             | Operation::Lock { .. }
             | Operation::LockRows(_)
+            | Operation::LockScanned(_)
             | Operation::Unlock { .. }
             | Operation::UnlockKeys { .. }
     )
