@@ -1,5 +1,7 @@
 //! `quorate`: starts an instance, a supervisor, a demo, or the SQL prompt; makes certificates and checks configurations.
 
+mod cpp_allocator;
+
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;
 use std::process::ExitCode;

@@ -113,6 +113,8 @@ async fn scanned_rows_are_unchanged_only_if_nobody_has_written_or_is_about_to_wr
     let set = TestSet::new();
     let since = set.put(1, "a1", "seen").await;
     let snapshot = set.put(2, "b2", "changed").await;
+    // Extends the horizon, which the held log could not do.
+    set.snapshot().await;
     set.ask(lock(3, vec![b("c2")])).await.unwrap();
     set.ask(prepare(1, 4, snapshot, &[], &[("d2", None)])).await.unwrap();
     let staged = Arc::new(writes(&[("e2", None)]));
@@ -123,10 +125,12 @@ async fn scanned_rows_are_unchanged_only_if_nobody_has_written_or_is_about_to_wr
     for table in ["a", "b", "c", "d", "e", "f"] {
         let keys = [1, 2, 4].map(|row| Bytes::from(format!("{table}{row}"))).to_vec();
         let request = LockScanned { txn: id(7), age: 7, keys, since, snapshot };
-        assert_eq!(set.element.lock_scanned(&request).await, Ok(table == "a"), "{table}");
+        let reply = set.ask(Operation::LockScanned(Box::new(request))).await;
+        assert_eq!(reply, Ok(Reply::Unchanged(table == "a")), "{table}");
     }
     let holder = |key| set.element.leading().unwrap().locks.holder(&b(key));
     assert_eq!(["a2", "a3", "c1", "c4"].map(holder), [Some(id(7)), None, Some(id(7)), None]);
     set.hold(false);
+    set.settle().await;
     in_flight.await.unwrap().result.unwrap();
 }
