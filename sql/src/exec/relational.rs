@@ -21,7 +21,7 @@ pub trait Engine: Send + Sync {
     /// A new temporary file within the engine's disk budget.
     ///
     /// # Errors
-    /// 0A000 if the engine has no disk; those of the file system.
+    /// 0A000 if the engine has no disk. Also fails if the file cannot be created.
     fn spill_file(&self) -> Result<Box<dyn SpillFile>, Error> {
         Err(Error::unsupported("spilling to disk", "This host has no temporary files."))
     }
@@ -32,13 +32,13 @@ pub trait SpillFile: Send {
     /// Writes at the end. After an error, nothing more may be appended, but earlier bytes can still be read.
     ///
     /// # Errors
-    /// 53100 if the disk budget is used up; those of the file system.
+    /// 53100 if the disk budget is used up, and 58030 if the write fails.
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error>;
 
     /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// 58030 if the file cannot be read.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Error>;
 }
 
