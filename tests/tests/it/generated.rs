@@ -228,9 +228,10 @@ async fn run_seeds(seeds: Range<u64>) {
     let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
     let mut session = grid.session(1);
     fill(&mut session).await;
+    let functions = functions(&mut session).await;
+    // Only the generated statements may time out. On a busy machine, any statement can take a second.
     session.batch("ALTER DATABASE demo SET statement_timeout = '1s'").await.unwrap();
     session.disconnect();
-    let functions = functions(&mut session).await;
     // The shortest of each kind.
     let (mut found, mut answered) = (BTreeMap::<String, String>::new(), 0);
     for seed in seeds.clone() {

@@ -69,12 +69,13 @@ async fn changes_of_single_rows_through_all_gateways_lose_nothing_and_wait_for_l
     assert_eq!(holder.value("SELECT min(n) || ' ' || max(n) FROM t").await.unwrap(), "60 60");
     let mut waiter = grid.session(2);
     holder.batch("BEGIN; UPDATE t SET n = 0 WHERE id = 1").await.unwrap();
-    waiter.batch("SET lock_timeout = 20").await.unwrap();
+    waiter.batch("SET lock_timeout = '30s'").await.unwrap();
     for id in 100..200 {
         // A row that has only just come is found, and one that is held is waited for.
         grid.session(3).batch(&format!("INSERT INTO t VALUES ({id}, 0)")).await.unwrap();
         assert_eq!(waiter.rows(&format!("DELETE FROM t WHERE id = {id} RETURNING n")).await.unwrap().len(), 1);
     }
+    waiter.batch("SET lock_timeout = 20").await.unwrap();
     assert_eq!(waiter.refused("UPDATE t SET n = 1 WHERE id = 1").await, "55P03");
     grid.finish().await;
 }
