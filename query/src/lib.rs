@@ -4,17 +4,18 @@
 //! ([`translate`]), DataFusion optimises it and runs it, and its leaves read rows of the transaction through [`rows`]. Names, types and the meaning of
 //! expressions were settled before: DataFusion joins, groups, sorts and spills, and the SQL engine's own operators, functions and aggregates work out the
 //! values ([`expression`], [`aggregate`]). So both ways to an answer give the same one.
-//! Set-returning functions are an operator of this crate ([`expand`]). What DataFusion believes of joins too readily is taken back ([`joins`]), and long ones let others run ([`pace`]).
+//! Set-returning functions are an operator of this crate ([`expand`]). [`equivalences`] keeps DataFusion from deriving
+//! wrong orderings, and long joins let other sessions run ([`pace`]).
 //!
 //! All queries of an instance share one bound of memory. What sorts and groups beyond it goes to disk; a join that does not fit is begun anew as one that sorts.
 //! What cannot be put on disk fails with 53200, and what the disk has no room for with 53100.
 
 mod aggregate;
 mod column;
+mod equivalences;
 mod error;
 mod expand;
 mod expression;
-mod joins;
 mod pace;
 mod rows;
 mod sliding;
@@ -40,8 +41,8 @@ use quorate_sql::exec::relational::{self, RowSource, SpillFile};
 use quorate_sql::plan::relational::Node;
 use tokio::sync::mpsc;
 
+use crate::equivalences::HideEquivalences;
 use crate::expression::Shared;
-use crate::joins::ForgetOfJoins;
 use crate::pace::PaceOfJoins;
 use crate::rows::Rows;
 use crate::translate::{Relation, Translator};
@@ -115,7 +116,7 @@ impl Engine {
             let mut rules = PhysicalOptimizer::new().rules;
             let place = rules.iter().position(|rule| rule.name() == EnsureRequirements::new().name());
             debug_assert!(place.is_some(), "the engine has a rule that sorts");
-            rules.insert(place.unwrap_or_default(), Arc::new(ForgetOfJoins));
+            rules.insert(place.unwrap_or_default(), Arc::new(HideEquivalences));
             rules.push(pace.clone());
             let builder = SessionStateBuilder::new()
                 .with_config(config)

@@ -1,12 +1,13 @@
-//! What the engine takes for known of the rows of a join, though it does not hold.
+//! Hides the orderings, constants and equal columns that DataFusion would derive wrongly above a join or a union.
 //!
-//! - Columns of a side that is filled with NULL where it has no partner: what was constant or equal among them below the join need not be so above it.
-//! - The order of the side that does not lead: rows come as the other side's do, but among equal ones of it they are not in order by this one, unless
-//!   the other side has no equal ones.
+//! - Columns that are constant or equal below the nullable side of an outer join need not be so above it.
+//! - A join keeps the order of its leading side. Among rows with equal keys there, the other side's order is lost.
+//! - A sort that is pushed into a union's inputs leaves out the columns that are constant or equal in each. The union's
+//!   own order is then not recognized, and the plan fails DataFusion's validation.
 //!
-//! Whoever sorts or groups above would leave out a sort on such grounds. So the values concerned pass through a function of which the engine knows
-//! nothing.
+//! The affected columns pass through a function that is opaque to the optimizer, so no sort is dropped or pushed down.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
@@ -22,24 +23,25 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::projection::{ProjectionExec, ProjectionExpr};
 use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::union::UnionExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties as _};
 
-/// The rule. Its place is where the sides of joins are settled, before the sorts are put in that requirements ask for.
+/// The rule. It runs after the sides of joins are chosen, and before the required sorts are added.
 #[derive(Debug)]
-pub struct ForgetOfJoins;
+pub struct HideEquivalences;
 
-impl PhysicalOptimizerRule for ForgetOfJoins {
+impl PhysicalOptimizerRule for HideEquivalences {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, config: &ConfigOptions) -> EngineResult<Arc<dyn ExecutionPlan>> {
         let config = Arc::new(config.clone());
-        let change = |plan: Arc<dyn ExecutionPlan>| match forgotten(&plan, &config)? {
-            Some(changed) => Ok(Transformed::yes(changed)),
-            None => Ok(Transformed::no(plan)),
+        let change = |plan: Arc<dyn ExecutionPlan>| match hidden_columns(&plan) {
+            hidden if hidden.is_empty() => Ok(Transformed::no(plan)),
+            hidden => hide(plan, &hidden, &config).map(Transformed::yes),
         };
         plan.transform_up(change).map(|changed| changed.data)
     }
 
     fn name(&self) -> &'static str {
-        "forget_of_joins"
+        "hide_equivalences"
     }
 
     fn schema_check(&self) -> bool {
@@ -47,37 +49,46 @@ impl PhysicalOptimizerRule for ForgetOfJoins {
     }
 }
 
-/// `plan` with the columns made opaque of which too much would be believed, if it is a join with any.
-fn forgotten(
-    plan: &Arc<dyn ExecutionPlan>,
-    config: &Arc<ConfigOptions>,
-) -> EngineResult<Option<Arc<dyn ExecutionPlan>>> {
+/// The output columns of `plan` that must be opaque.
+fn hidden_columns(plan: &Arc<dyn ExecutionPlan>) -> Range<usize> {
+    let (inputs, width) = (plan.children(), plan.schema().fields().len());
+    if plan.is::<UnionExec>() {
+        return if inputs.into_iter().any(has_equivalences) { 0..width } else { 0..0 };
+    }
     // Of the left side, and of the right one.
-    let filled = match join_type(plan) {
+    let nullable = match join_type(plan) {
         Some(JoinType::Inner) => [false, false],
         Some(JoinType::Left) => [false, true],
         Some(JoinType::Right) => [true, false],
         Some(JoinType::Full) => [true, true],
-        _ => return Ok(None),
+        _ => return 0..0,
     };
-    let sides = plan.children();
-    let ordered = sides.iter().all(|side| has_order(side));
-    let leads = plan.maintains_input_order();
-    let known = !plan.properties().equivalence_properties().eq_group().is_empty();
-    let opaque = [0, 1].map(|side| filled[side] && (known || ordered) || ordered && leads[1 - side]);
-    if opaque == [false, false] {
-        return Ok(None);
-    }
+    let ordered = inputs.iter().all(|side| has_order(side));
+    let (leads, known) = (plan.maintains_input_order(), has_equivalences(plan));
+    let [left, right] = [0, 1].map(|side| nullable[side] && (known || ordered) || ordered && leads[1 - side]);
+    let left_width = inputs[0].schema().fields().len();
+    (if left { 0 } else { left_width })..(if right { width } else { left_width })
+}
+
+/// Whether any columns are known to be constant or equal.
+fn has_equivalences(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    !plan.properties().equivalence_properties().eq_group().is_empty()
+}
+
+fn hide(
+    plan: Arc<dyn ExecutionPlan>,
+    hidden: &Range<usize>,
+    config: &Arc<ConfigOptions>,
+) -> EngineResult<Arc<dyn ExecutionPlan>> {
     let schema = plan.schema();
-    let width = sides[0].schema().fields().len();
     let output = schema.fields().iter().enumerate().map(|(n, field)| {
         let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(field.name(), n));
-        let expr = if opaque[usize::from(n >= width)] {
+        let expr = if hidden.contains(&n) {
             let function = Arc::new(ScalarUDF::new_from_impl(Opaque::new()));
             let call = |arguments, field| {
                 ScalarFunctionExpr::new("opaque", function.clone(), arguments, field, config.clone())
             };
-            // A function of constants alone counts as constant, whatever it says of itself; one of nothing does not.
+            // Even a volatile function of constants counts as constant, but one without arguments does not.
             let nothing: Arc<dyn PhysicalExpr> = Arc::new(call(Vec::new(), field.clone()));
             Arc::new(call(vec![column, nothing], field.clone()))
         } else {
@@ -85,7 +96,7 @@ fn forgotten(
         };
         ProjectionExpr { expr, alias: field.name().clone() }
     });
-    Ok(Some(Arc::new(ProjectionExec::try_new(output, plan.clone())?)))
+    Ok(Arc::new(ProjectionExec::try_new(output, plan)?))
 }
 
 fn join_type(plan: &Arc<dyn ExecutionPlan>) -> Option<JoinType> {
@@ -99,7 +110,7 @@ fn join_type(plan: &Arc<dyn ExecutionPlan>) -> Option<JoinType> {
     plan.downcast_ref::<SortMergeJoinExec>().map(SortMergeJoinExec::join_type)
 }
 
-/// Whether something in a plan comes in an order, or will.
+/// Whether any operator of a plan produces or requires an order.
 fn has_order(plan: &Arc<dyn ExecutionPlan>) -> bool {
     plan.is::<SortExec>()
         || plan.output_ordering().is_some()
@@ -107,7 +118,7 @@ fn has_order(plan: &Arc<dyn ExecutionPlan>) -> bool {
         || plan.children().into_iter().any(has_order)
 }
 
-/// Gives its first argument.
+/// Returns its first argument.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Opaque {
     signature: Signature,
