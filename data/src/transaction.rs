@@ -8,6 +8,7 @@
 //! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
 
 mod backfill;
+mod bulk_writes;
 mod ddl;
 mod id_set;
 mod isolation;
@@ -36,6 +37,7 @@ use quorate_txn::protocol::{Epoch, SetId};
 use crate::database::errors::{moved, session_error};
 use crate::database::state::{Access, DatabaseState};
 use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, table_key, transaction_key};
+use bulk_writes::BulkWrites;
 use ddl::DdlState;
 use id_set::IdSet;
 use isolation::{WeakIsolation, changed_catalog};
@@ -97,6 +99,7 @@ pub struct SessionTransaction {
     weak: Option<Box<WeakIsolation>>,
     read_mark: Option<WriteMark>,
     scans: scan::OpenScans,
+    bulk_writes: BulkWrites,
     age: u64,
 }
 
@@ -159,6 +162,7 @@ impl SessionTransaction {
             weak: None,
             read_mark: None,
             scans: scan::OpenScans::default(),
+            bulk_writes: BulkWrites::default(),
             age,
         }
     }
@@ -621,6 +625,7 @@ impl Transaction for SessionTransaction {
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
         self.txn.read_as_of(None);
         self.relies_on_map().await;
+        self.bulk_writes.note(&key);
         match placement {
             Placement::Duplicate => self.put_everywhere(key, value, insert).await,
             Placement::Slot(slot) => self.put_in_slot(slot, key, value, insert).await.map(|set| self.writes_in(set)),
@@ -773,6 +778,7 @@ impl Transaction for SessionTransaction {
                 Box::pin(self.database.announce_catalog(self.known.version.version + 1)).await;
             }
         }
+        self.bulk_writes.request_samples(&self.database.board.estimates);
         Ok(())
     }
 

@@ -272,6 +272,17 @@ fn a_table_is_sampled_again_only_while_it_is_used_and_the_database_is_written() 
 }
 
 #[test]
+fn a_bulk_write_makes_a_table_due_within_a_second() {
+    let (mut schedule, start) = (Schedule::default(), Instant::now());
+    let at = |seconds| start + Duration::from_secs(seconds);
+    schedule.request(1, Purpose::BulkWrite, start);
+    assert_eq!(schedule.due(start), [(1, SampleKind::First)]);
+    schedule.sampled(1, Stored::Changed, 10_000_000.0, Some(5), start);
+    schedule.request(1, Purpose::BulkWrite, at(3));
+    assert_eq!((schedule.due(at(3)), schedule.due(at(4))), (vec![], vec![(1, SampleKind::Refresh)]));
+}
+
+#[test]
 fn routine_samples_take_two_percent_of_the_time_and_never_delay_a_first_sample() {
     let (mut budget, start, step) = (Budget::default(), Instant::now(), Duration::from_millis(100));
     let mut spent = Duration::ZERO;

@@ -80,9 +80,10 @@ async fn sample_due(database: &DatabaseState, schedule: &mut Schedule, due: &[(u
         SAMPLING_MICROS.fetch_add(time.as_micros() as u64, Ordering::Relaxed);
         let (rows, stored, charge) = match result {
             Ok(estimates) => {
-                SAMPLES.fetch_add(1, Ordering::Relaxed);
                 let rows = estimates.rows;
-                (rows, database.board.estimates.store(storage_id, estimates, Origin::Automatic { started }), time)
+                let stored = database.board.estimates.store(storage_id, estimates, Origin::Automatic { started });
+                SAMPLES.fetch_add(1, Ordering::Relaxed);
+                (rows, stored, time)
             }
             Err(error) => {
                 tracing::debug!(database = database.name, table = table.name, %error, "cannot sample; will retry");

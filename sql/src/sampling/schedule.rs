@@ -2,13 +2,14 @@
 //!
 //! A table is sampled again when it is in use, the database has been written, and its interval has passed. The
 //! interval grows with the table, since a large table takes long to double, and with samples that found no change.
+//! A bulk write cuts it short.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::table_statistics::{Purpose, Stored};
 
-/// A table stays in use for this long after a statement was planned with it.
+/// A table stays in use for this long after a statement was planned with it, or a bulk write.
 const IN_USE: Duration = Duration::from_secs(60);
 /// The interval is the minimum plus one second for each so many rows.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -89,6 +90,10 @@ impl Schedule {
         match purpose {
             Purpose::Planning => table.planned_at = Some(now),
             Purpose::Display => table.is_displayed = true,
+            Purpose::BulkWrite => {
+                table.planned_at = Some(now);
+                table.due_at = table.due_at.map(|due_at| due_at.min(now + INTERVAL_MIN));
+            }
         }
     }
 

@@ -7,6 +7,8 @@ use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
+use super::probes;
+
 /// The sampler pauses for up to 50 times the elapsed time of each sample, which is long on a busy machine.
 pub(super) const SAMPLED: Duration = Duration::from_secs(240);
 
@@ -65,5 +67,25 @@ async fn estimates_follow_changes_made_through_another_gateway() {
     writer.batch("TRUNCATE t").await.unwrap();
     load(&mut writer, 0..100).await;
     await_estimate(&grid, 3, "t", 100).await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_is_sampled_after_a_bulk_load_and_before_its_first_query() {
+    let mut grid = Grid::start().await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE t (id int PRIMARY KEY, kind int, n int)").await.unwrap();
+    load(&mut session, 0..30_000).await;
+    // Reading the estimate would itself request a sample.
+    eventually("the table is sampled", SAMPLED, async || {
+        let (_, metrics) = probes::get(&address, "/metrics").await?;
+        let samples = metrics.lines().find_map(|line| line.strip_prefix("quorate_table_samples_total "));
+        ensure!(samples.is_some_and(|samples| samples != "0"), "{samples:?}");
+        Ok(())
+    })
+    .await;
+    await_estimate(&grid, 1, "t", 30_000).await;
     grid.finish().await;
 }

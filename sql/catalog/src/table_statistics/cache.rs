@@ -31,6 +31,8 @@ pub enum Purpose {
     Planning,
     /// Showing them in a system table. They are refreshed once, at low priority.
     Display,
+    /// A bulk write was committed. As for planning, but the next sample is due within a second.
+    BulkWrite,
 }
 
 /// The origin of a sample.
@@ -76,7 +78,7 @@ struct Entry {
     baseline: TableStatistics,
     value_bytes: usize,
     /// By [`Purpose`].
-    requested: [AtomicBool; 2],
+    requested: [AtomicBool; 3],
     used_at: Option<Instant>,
     stored_at: Option<Instant>,
     has_uncommitted: bool,
@@ -173,7 +175,7 @@ impl StatisticsCache {
         if self.has_requests.swap(false, Ordering::SeqCst) {
             let now = Instant::now();
             for (storage_id, entry) in self.write().iter_mut() {
-                for purpose in [Purpose::Planning, Purpose::Display] {
+                for purpose in [Purpose::Planning, Purpose::Display, Purpose::BulkWrite] {
                     if std::mem::take(entry.requested[purpose as usize].get_mut()) {
                         requests.push((*storage_id, purpose));
                         entry.used_at = Some(now).filter(|_| purpose == Purpose::Planning).or(entry.used_at);
