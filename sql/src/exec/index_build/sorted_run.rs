@@ -109,11 +109,20 @@ impl SortedRun {
             items[*taken..end].select_nth_unstable_by(half, order);
             end = *taken + half;
         }
-        let chunk = &mut items[std::mem::replace(taken, end)..end];
-        chunk.sort_unstable_by(order);
+        let sorted = &mut items[*taken..end];
+        sorted.sort_unstable_by(order);
+        // Records far above the average size may sort together.
+        let mut length = 0;
+        let fits = |item: &&Item| {
+            length += (item.key_length + item.value_length) as usize;
+            length <= CHUNK_BYTES
+        };
+        let chunk = &sorted[..sorted.iter().take_while(fits).count().max(1)];
+        *taken += chunk.len();
+        partitions.extend((*taken < end).then_some(end));
         // One buffer per chunk, so that a chunk in flight does not keep the whole run in memory.
         let mut packed = Vec::with_capacity(chunk.iter().map(|it| (it.key_length + it.value_length) as usize).sum());
-        for item in &*chunk {
+        for item in chunk {
             let record = &blocks[item.block as usize][item.start as usize..];
             packed.extend_from_slice(&record[..(item.key_length + item.value_length) as usize]);
         }
@@ -153,5 +162,19 @@ mod tests {
             assert!(chunks.iter().all(|chunk| chunk.len() <= CHUNK_RECORDS.min(CHUNK_BYTES / value_length.max(1))));
             assert!(chunks.concat() == expected, "{count} records");
         }
+    }
+
+    #[test]
+    fn large_records_that_sort_together_do_not_overfill_a_chunk() {
+        let mut run = SortedRun::default();
+        let key = |number: u64| number.to_be_bytes();
+        for number in (0..100_000).rev() {
+            let value = vec![0; if (500..1500).contains(&number) { 10_000 } else { 0 }];
+            run.push(Placement::Slot(0), &key(number), &value, false);
+        }
+        let chunks = Vec::from_iter(std::iter::from_fn(|| run.next_chunk()));
+        let bytes = |chunk: &Vec<Record>| chunk.iter().map(|it| it.key.len() + it.value.len()).sum::<usize>();
+        assert!(chunks.iter().all(|chunk| bytes(chunk) <= CHUNK_BYTES));
+        assert!(chunks.iter().flatten().map(|it| it.key.to_vec()).eq((0..100_000).map(|number| key(number).to_vec())));
     }
 }
