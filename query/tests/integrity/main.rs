@@ -40,13 +40,17 @@ fn session(database: impl Database + 'static, engine: impl Engine + 'static) -> 
 }
 
 fn session_with(database: impl Database + 'static, engine: impl Engine + 'static, timer: Arc<dyn Timer>) -> Session {
-    let environment = Environment {
-        timer,
-        process_id: 1,
-        startup_parameters: Vec::new(),
-        work_memory: 64 << 20,
-        engine: Arc::new(engine),
-    };
+    session_with_memory(database, engine, timer, 64 << 20)
+}
+
+fn session_with_memory(
+    database: impl Database + 'static,
+    engine: impl Engine + 'static,
+    timer: Arc<dyn Timer>,
+    work_memory: usize,
+) -> Session {
+    let environment =
+        Environment { timer, process_id: 1, startup_parameters: Vec::new(), work_memory, engine: Arc::new(engine) };
     Session::new(Arc::new(database), "ann".to_owned(), "test".to_owned(), environment).unwrap()
 }
 

@@ -1,10 +1,14 @@
 //! Reports do not repeat work: a correlated join is not quadratic, and equal groupings are computed once.
 
+use std::sync::Arc;
+
+use quorate_query::{Engine, Options};
+use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
 
 use crate::reports::{answer, in_session};
 use crate::rows_read::analyze;
-use crate::run;
+use crate::{Turns, run, session_with_memory};
 
 /// Each part is offered by three suppliers, and each offer was sold twice. Few suppliers offer a rare part.
 const OFFERS: &str = "
@@ -97,6 +101,34 @@ fn kept_rows_skip_their_subplans_only_if_they_fit_in_memory() {
             let (_, kept) = plan.split_once("Materialize").expect(&plan);
             assert_eq!(!kept.contains("Evaluate subplans"), keeps_all_rows, "{plan}");
         }
+    });
+}
+
+#[test]
+fn a_correlated_join_that_outgrows_its_memory_has_the_same_answer() {
+    let outcome = async |work_memory, executor: &str| {
+        let engine = Engine::new(&Options { memory: 64 << 20, spill: None }).unwrap();
+        let session = &mut session_with_memory(MemoryDatabase::default(), engine, Arc::new(Turns), work_memory);
+        create_offers(session).await;
+        // The statistics still describe short names.
+        run(session, "UPDATE part SET name = name || repeat('x', 20000) WHERE name LIKE 'rare%'").await.unwrap();
+        run(session, &format!("SET quorate.executor = {executor}")).await.unwrap();
+        let sql = "SELECT id, (SELECT left(max(name), 8) FROM offer o JOIN part p ON p.id = o.part \
+            WHERE name LIKE 'rare%' AND supplier = s.id \
+            AND stock > (SELECT sum(quantity) FROM sale WHERE part = o.part AND supplier = o.supplier)) \
+            FROM supplier s WHERE region = 3 ORDER BY id";
+        let (read, plan) = analyze(session, sql).await;
+        let (_, kept) = plan.split_once("Materialize").expect(&plan);
+        assert!(kept.contains(" join"), "{plan}");
+        (answer(session, sql).await.unwrap(), read, plan)
+    };
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+        let (expected, read_once, _) = outcome(64 << 20, "auto").await;
+        assert!(expected.contains("rare"), "{expected}");
+        let (restarted, _, plan) = outcome(256 << 10, "auto").await;
+        assert!(restarted == expected && plan.contains("rows ran out of memory"), "{plan}");
+        let (repeated, read, plan) = outcome(256 << 10, "rows").await;
+        assert!(repeated == expected && read > read_once, "{read_once} rows were read with enough memory:\n{plan}");
     });
 }
 
