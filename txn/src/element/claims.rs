@@ -10,6 +10,8 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::protocol::{Span, TxnId};
 
+const BULK_KEYS: usize = 256;
+
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     writes: BTreeMap<Bytes, TxnId>,
@@ -38,8 +40,11 @@ impl Claims {
     /// Claims keys to write and spans read. The keys are kept, so they should not be slices of something large.
     pub(crate) fn add(&mut self, txn: TxnId, at: Timestamp, writes: Vec<Bytes>, reads: &[Span]) {
         self.remove(txn);
-        for key in &writes {
-            self.writes.insert(key.clone(), txn);
+        let claimed = writes.iter().map(|key| (key.clone(), txn));
+        if self.is_bulk(&writes) {
+            self.writes.append(&mut claimed.collect());
+        } else {
+            self.writes.extend(claimed);
         }
         let mut points = Vec::new();
         for span in reads {
@@ -58,15 +63,24 @@ impl Claims {
     /// Drops what a transaction claims, if anything.
     pub(crate) fn remove(&mut self, txn: TxnId) {
         let Some(claim) = self.owners.remove(&txn) else { return };
-        for key in claim.writes {
-            if self.writes.get(&key) == Some(&txn) {
-                self.writes.remove(&key);
+        if self.is_bulk(&claim.writes) {
+            self.writes.retain(|_, owner| *owner != txn);
+        } else {
+            for key in claim.writes {
+                if self.writes.get(&key) == Some(&txn) {
+                    self.writes.remove(&key);
+                }
             }
         }
         for key in claim.points {
             self.points.remove(&(key, txn));
         }
         self.ranges.retain(|(_, owner)| *owner != txn);
+    }
+
+    /// Whether one pass over all claimed writes is cheaper than a search for each of these keys.
+    fn is_bulk(&self, keys: &[Bytes]) -> bool {
+        keys.len() >= BULK_KEYS.max(self.writes.len() / 2)
     }
 
     /// Whether a transaction claims anything.
@@ -170,5 +184,21 @@ mod tests {
         assert_eq!(claims.writer_in(&Span::range(b(""), b("~")), None), None);
         assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), None);
         assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), None);
+    }
+
+    #[test]
+    fn a_bulk_claim_comes_and_goes_without_touching_others() {
+        let key = |number: usize| Bytes::copy_from_slice(&number.to_be_bytes());
+        let writers = |claims: &Claims| {
+            Vec::from_iter((0..2 * BULK_KEYS).map(|number| claims.writer_of(&key(number), TxnId(0)).map(|it| it.txn.0)))
+        };
+        let mut claims = Claims::default();
+        claims.add(TxnId(1), Timestamp(5), vec![key(3)], &[]);
+        let before = writers(&claims);
+        claims.add(TxnId(2), Timestamp(6), (0..BULK_KEYS).rev().map(|number| key(2 * number)).collect(), &[]);
+        let expected = (0..2 * BULK_KEYS).map(|number| if number % 2 == 0 { Some(2) } else { before[number] });
+        assert_eq!(writers(&claims), Vec::from_iter(expected));
+        claims.remove(TxnId(2));
+        assert_eq!(writers(&claims), before);
     }
 }

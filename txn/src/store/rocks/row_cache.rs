@@ -18,6 +18,8 @@ use crate::store::record::VersionHead;
 /// The most that a bucket holds: bytes of keys and values, and entries.
 const BUCKET_BYTES: usize = 1024;
 const WAYS: usize = 8;
+/// A large write prefetches the buckets of so many keys at once.
+const PREFETCH_DISTANCE: usize = 16;
 
 /// Of all stores of a process. A key has one bucket, in which the entry gives way that was not used for longest.
 pub(super) struct RowCache {
@@ -26,7 +28,7 @@ pub(super) struct RowCache {
     generations: AtomicU64,
 }
 
-/// The newest first.
+/// The newest first, and without gaps.
 type Bucket = [Option<Entry>; WAYS];
 
 struct Entry {
@@ -56,7 +58,7 @@ impl Name<'_> {
             (entry.tag, entry.generation, entry.family) == (self.tag(), self.generation, self.family)
                 && entry.bytes[..entry.key_length.into()] == *self.key
         };
-        bucket.iter().position(|entry| entry.as_ref().is_some_and(is_named))
+        bucket.iter().map_while(Option::as_ref).position(is_named)
     }
 
     /// Whether it was there.
@@ -98,6 +100,11 @@ impl RowCache {
 
     fn new_generation(&self) -> u64 {
         self.generations.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Loads a bucket into the CPU's cache. Unlike those of locking, the misses of several plain loads overlap.
+    fn prefetch(&self, name: &Name<'_>) {
+        std::hint::black_box(self.bucket(name).is_locked());
     }
 
     fn bucket(&self, name: &Name<'_>) -> &Mutex<Bucket> {
@@ -171,7 +178,11 @@ impl CachedRows {
         if changes().any(|(change, ..)| matches!(change, Change::DeleteRange)) {
             self.generation.store(self.cache.new_generation(), Ordering::SeqCst);
         } else {
-            for (_, name, _) in named() {
+            let mut ahead = named().skip(PREFETCH_DISTANCE);
+            for (at, (_, name, _)) in named().enumerate() {
+                if at > 0 && at % PREFETCH_DISTANCE == 0 {
+                    ahead.by_ref().take(PREFETCH_DISTANCE).for_each(|(_, name, _)| self.cache.prefetch(&name));
+                }
                 if name.remove_from(&mut self.cache.bucket(&name).lock()) || name.family == Family::Prepared {
                     wanted.insert(name.hash);
                 }
