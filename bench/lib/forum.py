@@ -126,8 +126,7 @@ def main() -> bool:
             load(postgres.name, theirs, setup, arguments.scale)
             theirs.execute("VACUUM ANALYZE")
             load(quorate.name, ours, setup, arguments.scale)
-            # Compactions and automatic statistics follow a load.
-            time.sleep(arguments.settle)
+            peers.settle(quorate, arguments.settle)
         if arguments.analyze:
             ours.execute("ANALYZE")
         for connection in (theirs, ours):

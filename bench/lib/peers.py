@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import NoReturn
@@ -16,6 +17,10 @@ from psycopg.rows import TupleRow
 import servers
 
 Connection = psycopg.Connection[TupleRow]
+
+# The grid has settled when it uses less than so many cores for so long.
+QUIET_CORES, QUIET_SECONDS = 0.15, 2
+SETTLE_SECONDS_MAX = 600
 
 
 class BenchmarkError(Exception):
@@ -61,7 +66,7 @@ def argument_parser(name: str, description: str | None) -> argparse.ArgumentPars
 
 def parse_with_load_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
     """Adds the options of a benchmark that loads tables and compares statements, and parses the command line."""
-    parser.add_argument("--settle", type=float, default=30, metavar="S", help="pause after the load (default: 30)")
+    parser.add_argument("--settle", type=float, default=30, metavar="S", help="least wait after the load (default: 30)")
     parser.add_argument("--no-load", action="store_true", help="the running servers already have the tables")
     parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
     parser.add_argument("--explain", action="store_true", help="print Quorate's plan for each statement")
@@ -93,6 +98,18 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
             grid = servers.Quorate(arguments.quorate, f"{folder}/quorate", *shape, memory_limit_mib=limit)
             quorate = Peer("Quorate", start(grid), grid)
         yield Peer("PostgreSQL", postgres), quorate
+
+
+def settle(quorate: Peer, seconds: float) -> None:
+    """Pauses after a load, and longer while the grid is still installing rows and compacting."""
+    start = time.monotonic()
+    time.sleep(seconds)
+    while quorate.grid and time.monotonic() < start + SETTLE_SECONDS_MAX:
+        before = quorate.grid.cpu()
+        time.sleep(QUIET_SECONDS)
+        if quorate.grid.cpu() - before < QUIET_CORES * QUIET_SECONDS:
+            break
+    print(f"Paused for {time.monotonic() - start:.0f} s after the load", flush=True)
 
 
 def run(benchmark: Callable[[], bool]) -> NoReturn:

@@ -212,8 +212,7 @@ def run_scale(scale: float, arguments: argparse.Namespace) -> Result:
             verify_scale(peer, connection, scale)
         if not arguments.no_load:
             theirs.execute("VACUUM ANALYZE")
-            # Compactions and automatic statistics follow a load.
-            time.sleep(arguments.settle)
+            peers.settle(quorate, arguments.settle)
         if arguments.analyze:
             ours.execute("ANALYZE")
         theirs.execute(f"SET work_mem = '{WORK_MEM}'")
