@@ -17,6 +17,7 @@ mod error;
 mod expand;
 mod expression;
 mod pace;
+mod required_sorts;
 mod rows;
 mod sliding;
 mod spill;
@@ -34,6 +35,7 @@ use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
 use datafusion::physical_optimizer::PhysicalOptimizerRule as _;
 use datafusion::physical_optimizer::ensure_requirements::EnsureRequirements;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_optimizer::sanity_checker::SanityCheckPlan;
 use datafusion::prelude::SessionConfig;
 use quorate_sql::error::Error;
 use quorate_sql::exec::Frame;
@@ -44,6 +46,7 @@ use tokio::sync::mpsc;
 use crate::equivalences::HideEquivalences;
 use crate::expression::Shared;
 use crate::pace::PaceOfJoins;
+use crate::required_sorts::AddRequiredSorts;
 use crate::rows::Rows;
 use crate::translate::{Relation, Translator};
 
@@ -117,6 +120,9 @@ impl Engine {
             let place = rules.iter().position(|rule| rule.name() == EnsureRequirements::new().name());
             debug_assert!(place.is_some(), "the engine has a rule that sorts");
             rules.insert(place.unwrap_or_default(), Arc::new(HideEquivalences));
+            let place = rules.iter().position(|rule| rule.name() == SanityCheckPlan::new().name());
+            debug_assert!(place.is_some(), "the engine validates its plans");
+            rules.insert(place.unwrap_or(rules.len()), Arc::new(AddRequiredSorts));
             rules.push(pace.clone());
             let builder = SessionStateBuilder::new()
                 .with_config(config)
