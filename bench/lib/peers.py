@@ -109,6 +109,8 @@ def settle(quorate: Peer, seconds: float) -> None:
         time.sleep(QUIET_SECONDS)
         if quorate.grid.cpu() - before < QUIET_CORES * QUIET_SECONDS:
             break
+    else:
+        print("The grid may still be busy")
     print(f"Paused for {time.monotonic() - start:.0f} s after the load", flush=True)
 
 
