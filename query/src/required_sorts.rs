@@ -1,4 +1,4 @@
-//! Adds the sorts that DataFusion's final validation would miss.
+//! Adds a sort wherever DataFusion's final validation would reject a plan for lacking one.
 //!
 //! DataFusion drops a sort whose keys it knows to be constant. A later rewrite can lose that knowledge, for example by
 //! moving a projection into the filter that made them so. Plans that pass the validation are left as they are.
