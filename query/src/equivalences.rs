@@ -26,7 +26,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::union::UnionExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties as _};
 
-/// The rule. It runs after the sides of joins are chosen, and before the required sorts are added.
+/// The rule. It runs after the sides of joins are chosen, and before `EnsureRequirements` places the sorts.
 #[derive(Debug)]
 pub struct HideEquivalences;
 

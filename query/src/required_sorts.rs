@@ -40,11 +40,14 @@ fn sort_inputs(plan: Arc<dyn ExecutionPlan>) -> EngineResult<Transformed<Arc<dyn
         if input.equivalence_properties().ordering_satisfy_requirement(required.clone())? {
             continue;
         }
-        // Ties keep the input's own order, on which the order of the query's result may depend.
-        let own = input.output_ordering().into_iter().flat_map(|ordering| ordering.iter().cloned());
-        let Some(keys) = LexOrdering::new(required.into_iter().map(PhysicalSortExpr::from).chain(own)) else {
-            continue;
-        };
+        // The query's ORDER BY may rely on the input's declared order, and nothing checks that again. So that order
+        // breaks ties, and gives the direction of keys that may have any, such as those of PARTITION BY.
+        let own = || input.output_ordering().into_iter().flat_map(|ordering| ordering.iter());
+        let keys = required.into_iter().map(|mut key| {
+            key.options = key.options.or_else(|| own().find(|it| it.expr.eq(&key.expr)).map(|it| it.options));
+            PhysicalSortExpr::from(key)
+        });
+        let Some(keys) = LexOrdering::new(keys.chain(own().cloned())) else { continue };
         *input = Arc::new(SortExec::new(keys, input.clone()).with_preserve_partitioning(true));
         has_changed = true;
     }
@@ -52,4 +55,34 @@ fn sort_inputs(plan: Arc<dyn ExecutionPlan>) -> EngineResult<Transformed<Arc<dyn
         return Ok(Transformed::no(plan));
     }
     replace_children_if_necessary(plan, inputs).map(Transformed::yes)
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::arrow::compute::SortOptions;
+    use datafusion::arrow::datatypes::{DataType, Field, Schema};
+    use datafusion::physical_expr::expressions::col;
+    use datafusion::physical_expr::{LexRequirement, OrderingRequirements, PhysicalSortRequirement};
+    use datafusion::physical_optimizer::output_requirements::OutputRequirementExec;
+    use datafusion::physical_plan::Distribution;
+    use datafusion::physical_plan::empty::EmptyExec;
+
+    use super::*;
+
+    #[test]
+    fn an_added_sort_keeps_the_directions_and_further_keys_of_its_input() {
+        let schema =
+            Arc::new(Schema::new(["a", "b", "c"].map(|name| Field::new(name, DataType::Int32, true)).to_vec()));
+        let column = |name| col(name, &schema).unwrap();
+        let descending = |name| PhysicalSortExpr::new(column(name), SortOptions::new(true, true));
+        let own = LexOrdering::new(["a", "b"].map(descending)).unwrap();
+        let input = Arc::new(SortExec::new(own, Arc::new(EmptyExec::new(schema.clone()))));
+        let required = LexRequirement::new(["c", "a"].map(|name| PhysicalSortRequirement::new(column(name), None)));
+        let required = required.map(OrderingRequirements::new);
+        let plan = Arc::new(OutputRequirementExec::new(input, required, Distribution::SinglePartition, None));
+
+        let plan = sort_inputs(plan).unwrap().data;
+        let added = plan.children()[0].downcast_ref::<SortExec>().unwrap().expr();
+        assert_eq!(added.to_string(), "c@2 ASC NULLS LAST, a@0 DESC, b@1 DESC");
+    }
 }
