@@ -233,6 +233,31 @@ fn a_date_column_is_estimated_against_a_timestamp() {
 }
 
 #[test]
+fn a_join_on_a_composite_primary_key_is_expected_to_find_its_references() {
+    in_session(async |session| {
+        let setup = "CREATE TABLE offer (product int, seller int, price int, PRIMARY KEY (product, seller));
+            CREATE TABLE bought (id int PRIMARY KEY, product int, seller int);
+            INSERT INTO offer SELECT g, g * 7 % 2000, g % 10 FROM generate_series(1, 2000) g;
+            INSERT INTO bought SELECT g, 1 + g % 2000, (1 + g % 2000) * 7 % 2000 FROM generate_series(1, 20000) g;
+            CREATE TABLE watched (product int, seller int, PRIMARY KEY (product, seller));
+            INSERT INTO watched SELECT g, g * 7 FROM generate_series(1, 10) g";
+        run(session, setup).await.unwrap();
+        run(session, "ANALYZE").await.unwrap();
+        // The first join has 2,000 rows. The large tables do not reference the small one, so the others have few.
+        for (join, expected) in [
+            ("offer JOIN bought USING (product, seller) WHERE price = 3", 1000..4000),
+            ("watched JOIN bought USING (product, seller)", 0..200),
+            ("watched JOIN offer USING (product, seller)", 0..20),
+        ] {
+            let plan = run(session, &format!("EXPLAIN SELECT * FROM {join}")).await.unwrap();
+            let (_, rest) = plan[0][0].as_str().unwrap().split_once("rows=").unwrap();
+            let estimate: u64 = rest.split(' ').next().unwrap().parse().unwrap();
+            assert!(expected.contains(&estimate), "{join}: {plan:?}");
+        }
+    });
+}
+
+#[test]
 fn many_groups_in_key_order_need_no_hash_table() {
     in_session(async |session| {
         let setup = "CREATE TABLE line (purchase int, number int, quantity int, PRIMARY KEY (purchase, number));

@@ -109,6 +109,11 @@ impl Distribution {
         self.sampled.as_ref().and_then(|(table, id)| table.columns.get(id))
     }
 
+    /// The rows of its table, if that has been sampled.
+    pub(super) fn table_rows(&self) -> Option<f64> {
+        self.sampled.as_ref().map(|(table, _)| table_rows(Some(table)))
+    }
+
     pub(super) fn distinct_values(&self) -> f64 {
         self.distinct.or(self.statistics().map(|column| column.distinct)).unwrap_or(1.0 / EQUAL).max(1.0)
     }

@@ -10,6 +10,7 @@
 
 mod batches;
 mod calls;
+mod composite_keys;
 mod join_graph;
 mod join_order;
 mod logical;

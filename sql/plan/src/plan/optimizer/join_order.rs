@@ -299,6 +299,10 @@ impl Optimizer<'_, '_> {
                     _ => matches.max(1.0),
                 }
         };
+        let least_matches = match self.composite_key_selectivity(graph, place, joined, &conditions) {
+            Some(selectivity) if can_hash => self.whole_plan(place, search)?.estimate().rows * selectivity,
+            _ => 0.0,
+        };
         let (mut options, mut matches) = (Vec::new(), None);
         if !can_hash || (self.explores() && !conditions.is_empty() && !self.rel_is_volatile(&relation.rel)) {
             let lookup = self.lookup(place, &on, outer_rows * fraction, search)?;
@@ -306,7 +310,8 @@ impl Optimizer<'_, '_> {
             let goal = matches!(relation.join_type, JoinType::Semi | JoinType::Anti).then_some(1.0);
             let total = outer.total + outer_rows * (RUN + inner.cost_of(goal));
             let startup = outer.startup + inner.startup * (outer_rows * fraction).max(1.0);
-            let estimate = Estimate { rows: result_rows(inner.rows), startup: startup.min(total), total };
+            let estimate =
+                Estimate { rows: result_rows(inner.rows.max(least_matches)), startup: startup.min(total), total };
             matches = Some(inner.rows);
             options.push((estimate, Method::NestedLoop(lookup)));
         }
@@ -315,6 +320,7 @@ impl Optimizer<'_, '_> {
             let inner = plan.estimate();
             let matches =
                 matches.unwrap_or_else(|| inner.rows * self.selectivity(&conditions, &plan.layout, inner.rows));
+            let matches = matches.max(least_matches);
             let has_keys = conditions.iter().any(|condition| self.hash_key(condition, &relation.columns).is_some());
             let (rows, pairs) = (result_rows(matches), outer_rows * if has_keys { matches } else { inner.rows });
             let cost = |probe: Estimate, build: Estimate| {
