@@ -18,6 +18,7 @@ mod frame;
 mod index_build;
 mod index_reader;
 mod integrity;
+mod key_index;
 pub(crate) mod locking;
 pub(crate) mod mend;
 mod merge;

@@ -1,10 +1,9 @@
 //! GROUP BY: one state for each aggregate and group.
 
-use std::collections::HashMap;
-
-use foldhash::fast::RandomState;
+use std::hint::black_box;
 
 use super::Frame;
+use super::key_index::{KeyIndex, PREFETCH_ROWS};
 use super::select::compare_values;
 use crate::error::Error;
 use crate::functions::Accumulator;
@@ -22,7 +21,7 @@ pub(super) struct Groups<'a> {
     grouping: &'a Grouping,
     /// The number of each key's group. Groups are numbered in the order of their first rows, so that results do not
     /// depend on hashing. A query without GROUP BY has one group, whose key is empty.
-    numbers: HashMap<Row, usize, RandomState>,
+    numbers: KeyIndex,
     /// By group, then by aggregate.
     states: Vec<State>,
     held: usize,
@@ -38,7 +37,7 @@ struct State {
 
 impl<'a> Groups<'a> {
     pub(super) fn new(grouping: &'a Grouping) -> Groups<'a> {
-        let mut groups = Groups { grouping, numbers: HashMap::default(), states: Vec::new(), held: 0 };
+        let mut groups = Groups { grouping, numbers: KeyIndex::new(grouping.keys.len()), states: Vec::new(), held: 0 };
         if grouping.keys.is_empty() {
             groups.states_of(&[]);
         }
@@ -49,7 +48,10 @@ impl<'a> Groups<'a> {
     pub(super) fn take(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> Result<bool, Error> {
         let (scope, grouping) = (run.scope(), self.grouping);
         let (mut key, mut arguments) = (Row::new(), Row::new());
-        for row in &rows {
+        for (place, row) in rows.iter().enumerate() {
+            if place % PREFETCH_ROWS == 0 {
+                self.prefetch(&rows[place..rows.len().min(place + PREFETCH_ROWS)]);
+            }
             Expr::eval_all(&grouping.keys, &scope, row, &mut key)?;
             let mut held = 0;
             for (state, call) in self.states_of(&key).iter_mut().zip(&grouping.aggregates) {
@@ -61,6 +63,13 @@ impl<'a> Groups<'a> {
             }
         }
         Ok(self.held <= run.work_memory)
+    }
+
+    /// Loads the groups of `rows` into the CPU's cache.
+    fn prefetch(&self, rows: &[Row]) {
+        for number in self.numbers.prefetch(rows, &self.grouping.keys) {
+            black_box(self.states.get(number * self.grouping.aggregates.len()).map(|state| state.seen.is_some()));
+        }
     }
 
     /// Merges the partial groups of a replica, and returns whether the groups still fit in memory.
@@ -82,16 +91,11 @@ impl<'a> Groups<'a> {
     /// The states of a group, which is added if it is new.
     fn states_of(&mut self, key: &[Value]) -> &mut [State] {
         let calls = &self.grouping.aggregates;
-        let known = if key.is_empty() && !self.numbers.is_empty() { Some(&0) } else { self.numbers.get(key) };
-        let number = known.copied().unwrap_or_else(|| {
+        let known = if key.is_empty() && self.numbers.len() > 0 { Some(0) } else { self.numbers.find(key) };
+        let number = known.unwrap_or_else(|| {
             self.held += row_memory(key) + GROUP_BYTES * (1 + calls.len());
             self.states.extend(calls.iter().map(State::new));
-            // The key becomes the group's result row.
-            let mut row = Row::with_capacity(key.len() + calls.len());
-            row.extend_from_slice(key);
-            let number = self.numbers.len();
-            self.numbers.insert(row, number);
-            number
+            self.numbers.push(key)
         });
         &mut self.states[number * calls.len()..][..calls.len()]
     }
@@ -99,10 +103,12 @@ impl<'a> Groups<'a> {
     /// One row for each group that passes HAVING: its keys, then its results.
     pub(super) fn finish(self, run: &Frame<'_>) -> Result<Vec<Row>, Error> {
         let scope = run.scope();
-        let mut keys = vec![Row::new(); self.numbers.len()];
-        self.numbers.into_iter().for_each(|(key, number)| keys[number] = key);
+        let (count, width) = (self.numbers.len(), self.grouping.keys.len());
+        let mut keys = self.numbers.into_keys().into_iter();
         let (mut states, mut rows) = (self.states.into_iter(), Vec::new());
-        for mut row in keys {
+        for _ in 0..count {
+            let mut row = Row::with_capacity(width + self.grouping.aggregates.len());
+            row.extend(keys.by_ref().take(width));
             for (call, state) in self.grouping.aggregates.iter().zip(&mut states) {
                 row.push(state.finish(call)?);
             }

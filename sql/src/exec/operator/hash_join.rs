@@ -5,6 +5,7 @@
 use super::row_table::RowTable;
 use super::{Output, Pulled, read_all, read_rest};
 use crate::error::Error;
+use crate::exec::key_index::PREFETCH_ROWS;
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, memory};
 use crate::plan::expression::Expr;
@@ -25,6 +26,8 @@ pub(in crate::exec) struct State {
     /// For right and full joins: whether each inner row has had a match.
     matched: Vec<bool>,
     pending: std::vec::IntoIter<Row>,
+    /// The number of pending rows whose matches are prefetched.
+    prefetched: usize,
     current: Option<Probe>,
     /// The key of the current outer row.
     key: Vec<Value>,
@@ -42,7 +45,7 @@ struct Probe {
 impl State {
     pub(super) fn new(outer: SelectStream) -> State {
         let (matched, pending, key) = (Vec::new(), Vec::new().into_iter(), Vec::new());
-        State { outer, table: None, matched, pending, current: None, key, unmatched: None }
+        State { outer, table: None, matched, pending, prefetched: 0, current: None, key, unmatched: None }
     }
 
     pub(super) async fn next(
@@ -156,7 +159,12 @@ impl State {
                 continue;
             }
             let Some(probe) = &mut self.current else {
+                if self.prefetched == 0 {
+                    self.prefetched = self.pending.len().min(PREFETCH_ROWS);
+                    table.prefetch(&self.pending.as_slice()[..self.prefetched], &plan.outer_keys);
+                }
                 let Some(row) = self.pending.next() else { return Ok(false) };
+                self.prefetched -= 1;
                 Expr::eval_all(&plan.outer_keys, &scope, &row, &mut self.key)?;
                 self.current = Some(Probe { row, candidate: table.find(&self.key), has_matched: false });
                 continue;
