@@ -32,6 +32,7 @@ pub use gateway::backup::{BackupSource, RestoreDestination};
 pub use gateway::statistics::totals as sampling_totals;
 pub use replica_set::context::{ElementContext, ElementPaths};
 pub use replica_set::elements::{Elements, SetsOf};
+pub use replica_set::router::remote_scan::{SERVICE as SCAN_SERVICE, ScanReceiver};
 pub use replica_set::router::{Receiver, Router, SERVICE as LEADER_SERVICE};
 pub use sql::builtin::{BuiltinDatabase, list as builtin_databases};
 pub use sql::database::Database;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Succession, Term, Voucher};
+use crate::protocol::{LogIndex, ReadAnswer, ReadOp, ReadResult, Request, Response, SetId, Succession, Term, Voucher};
 
 /// The replicated log of one replica set, as the element beside it sees it.
 #[async_trait]
@@ -135,6 +135,39 @@ pub trait Sets: Send + Sync {
         let _ = set;
         None
     }
+
+    /// The instance that should scan `[start, end)` of a set in place of this instance's own element, if the range is
+    /// large enough for that.
+    fn scan_instance(&self, set: SetId, start: &[u8], end: &[u8]) -> Option<u32> {
+        let _ = (set, start, end);
+        None
+    }
+
+    /// Reads a page at an instance's element, leader or not. `None` if that fails for any reason.
+    async fn scan_at(&self, instance: u32, set: SetId, request: RemotePageRequest) -> Option<RemotePage> {
+        let _ = (instance, set, request);
+        None
+    }
+}
+
+/// Asks another instance's element for a page of a scan with a pushdown plan, at a global read snapshot.
+#[derive(Clone, Debug)]
+pub struct RemotePageRequest {
+    /// The snapshot.
+    pub at: Timestamp,
+    /// The log index that covers the snapshot in this set.
+    pub index: LogIndex,
+    /// The scan.
+    pub read: ReadOp,
+}
+
+/// The response to a [`RemotePageRequest`].
+#[derive(Clone, Debug)]
+pub struct RemotePage {
+    /// The page.
+    pub result: ReadResult,
+    /// How long the element took to read it, without any waiting.
+    pub work: Duration,
 }
 
 /// Reads at an element of this instance, leader or not, at a snapshot that the set's leader has made safe.

@@ -15,7 +15,7 @@ use quorate_txn::coordinator::{
     TxnError,
 };
 use quorate_txn::protocol::{GatewayId, Operation, ReadOp, ReadResult, Reply, Request, Response, SetId, Span};
-use quorate_txn::traits::{CallError, Sets};
+use quorate_txn::traits::{CallError, RemotePage, RemotePageRequest, Sets};
 
 const PAGES: u8 = 100;
 const SETS: [SetId; 3] = [1, 2, 3];
@@ -29,6 +29,16 @@ struct Leaders {
     padding: AtomicUsize,
     down: Mutex<Option<SetId>>,
     validated: Mutex<Vec<(SetId, Span)>>,
+    /// The replica that serves the large scans of set 2, and the pages that it was asked for.
+    remote: Mutex<Option<Remote>>,
+    remote_requests: AtomicUsize,
+}
+
+/// A replica that works for 10 ms on a page.
+#[derive(Clone, Copy)]
+struct Remote {
+    delay_ms: u64,
+    refuses: bool,
 }
 
 fn key(page: u8) -> Bytes {
@@ -48,20 +58,42 @@ impl Sets for Leaders {
                 self.validated.lock().extend(spans.into_iter().map(|span| (set, span)));
                 Reply::Valid { index: 1 }
             }
-            Operation::Read { at, reads, .. } => {
-                let [ReadOp::Scan { start, program, .. }] = &reads[..] else { panic!("{reads:?} is no scan") };
-                self.reads[set as usize].fetch_add(1, Relaxed);
-                let (snapshot, resume) = (at.unwrap_or(now), (start[1] + 1 < PAGES).then(|| key(start[1] + 1)));
-                let value = Bytes::from(vec![snapshot.0 as u8; 1 + self.padding.load(Relaxed)]);
-                let result = match program {
-                    Some(_) => ReadResult::Output { result: Ok(value), resume, examined: 1 },
-                    None => ReadResult::Page { rows: vec![(start.clone(), value)], resume },
-                };
-                Reply::Read { snapshot, index: 1, results: vec![result] }
-            }
+            Operation::Freeze { .. } => Reply::Frozen { term: 1, freeze: 1, at: now },
+            Operation::Cut { .. } => Reply::Snapshot { snapshot: now, index: 1 },
+            Operation::Read { at, reads, .. } => self.read(set, at.unwrap_or(now), &reads),
+            Operation::ReadCut { at, reads, .. } => self.read(set, at, &reads),
             _ => Reply::Done,
         };
         Ok(Response { clock: now, term: Some(1), result: Ok(reply) })
+    }
+
+    fn scan_instance(&self, set: SetId, _: &[u8], _: &[u8]) -> Option<u32> {
+        (set == 2 && self.remote.lock().is_some()).then_some(7)
+    }
+
+    async fn scan_at(&self, instance: u32, set: SetId, request: RemotePageRequest) -> Option<RemotePage> {
+        assert_eq!((instance, set, request.index), (7, 2, 1));
+        self.remote_requests.fetch_add(1, Relaxed);
+        let (remote, work) = (self.remote.lock().unwrap(), Duration::from_millis(10));
+        tokio::time::sleep(work + Duration::from_millis(remote.delay_ms)).await;
+        (!remote.refuses).then(|| RemotePage { result: self.page(request.at, &request.read), work })
+    }
+}
+
+impl Leaders {
+    fn read(&self, set: SetId, snapshot: Timestamp, reads: &[ReadOp]) -> Reply {
+        self.reads[set as usize].fetch_add(1, Relaxed);
+        Reply::Read { snapshot, index: 1, results: reads.iter().map(|read| self.page(snapshot, read)).collect() }
+    }
+
+    fn page(&self, snapshot: Timestamp, read: &ReadOp) -> ReadResult {
+        let ReadOp::Scan { start, program, .. } = read else { panic!("{read:?} is no scan") };
+        let resume = (start[1] + 1 < PAGES).then(|| key(start[1] + 1));
+        let value = Bytes::from(vec![snapshot.0 as u8; 1 + self.padding.load(Relaxed)]);
+        match program {
+            Some(_) => ReadResult::Output { result: Ok(value), resume, examined: 1 },
+            None => ReadResult::Page { rows: vec![(start.clone(), value)], resume },
+        }
     }
 }
 
@@ -82,10 +114,17 @@ fn request(set: SetId, page: u8) -> SetReads {
 
 impl Scan {
     async fn begin() -> Scan {
+        Scan::begin_at(false).await
+    }
+
+    async fn begin_at(is_global_snapshot: bool) -> Scan {
         let leaders = Arc::new(Leaders { now: 1.into(), ..Leaders::default() });
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
         let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, leaders.clone(), clock, Config::default());
         let mut txn = coordinator.begin(Options::default());
+        if is_global_snapshot {
+            assert!(txn.take_cut(&SETS).await.unwrap());
+        }
         txn.read_batch(None, &[request(1, 0)]).await.unwrap();
         Scan { leaders, txn, ahead: ReadAhead::default(), _coordinator: coordinator }
     }
@@ -167,4 +206,45 @@ async fn a_set_that_is_down_fails_the_scan_only_if_it_still_is_when_the_scan_rea
         scan.leaders.down.lock().take_if(|_| recovers);
         assert_eq!(scan.page(2, 0).await.is_ok(), recovers);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_replica_is_used_at_a_global_snapshot_as_long_as_it_keeps_up() {
+    let all = usize::from(PAGES);
+    // The pages that the replica is asked for, and those that it delivers.
+    let cases = [
+        (true, Remote { delay_ms: 3, refuses: false }, (all, all)),
+        (true, Remote { delay_ms: 45, refuses: false }, (4, 3)),
+        (true, Remote { delay_ms: 0, refuses: true }, (3, 0)),
+        (true, Remote { delay_ms: 60_000, refuses: false }, (1, 0)),
+        (false, Remote { delay_ms: 0, refuses: false }, (0, 0)),
+    ];
+    for (is_global_snapshot, remote, (asked, delivered)) in cases {
+        let mut scan = Scan::begin_at(is_global_snapshot).await;
+        *scan.leaders.remote.lock() = Some(remote);
+        for (set, page) in SETS.into_iter().flat_map(|set| (0..PAGES).map(move |page| (set, page))).skip(1) {
+            assert_eq!(scan.page(set, page).await.unwrap().resume, (page + 1 < PAGES).then(|| key(page + 1)));
+        }
+        assert_eq!(scan.leaders.remote_requests.load(Relaxed), asked);
+        assert_eq!(scan.reads().await, [all, all - delivered, all]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_outputs_stay_off_the_network_and_a_slow_replica_is_left_alone_for_a_while() {
+    let mut scan = Scan::begin_at(true).await;
+    let mut requests_of_a_scan = async |delay_ms, padding, pause| {
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+        *scan.leaders.remote.lock() = Some(Remote { delay_ms, refuses: false });
+        scan.leaders.padding.store(padding, Relaxed);
+        scan.ahead = ReadAhead::default();
+        for page in 0..PAGES {
+            scan.page(2, page).await.unwrap();
+        }
+        scan.leaders.remote_requests.swap(0, Relaxed)
+    };
+    assert_eq!(requests_of_a_scan(0, 200_000, 0).await, 3);
+    assert_eq!(requests_of_a_scan(60_000, 0, 0).await, 1);
+    assert_eq!(requests_of_a_scan(0, 0, 0).await, 0);
+    assert_eq!(requests_of_a_scan(0, 0, 5).await, usize::from(PAGES));
 }

@@ -25,7 +25,7 @@ use quorate_txn::protocol::{
     Failure, Operation, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Term, Voucher,
     any_ended,
 };
-use quorate_txn::traits::{CallError, LocalReads, Sets};
+use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, Sets};
 use tokio::time::Instant;
 
 use self::successor::SuccessorSearch;
@@ -37,6 +37,7 @@ use crate::store::disk::{Disk, SpaceLevel};
 use crate::store::element::Element;
 
 mod batch;
+pub(crate) mod remote_scan;
 
 /// The peer service for requests to leaders.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE;
@@ -85,6 +86,8 @@ struct Members {
     /// The instance that last responded as leader.
     leader: Option<InstanceId>,
     search: Arc<SuccessorSearch>,
+    /// The instance that serves large scans.
+    scanner: Option<InstanceId>,
     /// One of the instances whose disk is nearly full, by name.
     short_of_room: Option<String>,
     /// All such instances, if management has found that the other copies are enough.
@@ -116,7 +119,7 @@ impl Router {
         *self.successions.write() = ended.collect();
         let mut sets = self.sets.write();
         sets.retain(|known, _| directory.sets.iter().any(|set| set.id == *known));
-        for (set, number) in directory.sets.iter().zip(1..) {
+        for ((set, scanner), number) in directory.sets.iter().zip(remote_scan::assign(&directory.sets)).zip(1..) {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
@@ -124,7 +127,7 @@ impl Router {
             let search = sets.get(&set.id).map(|known| known.search.clone()).unwrap_or_default();
             sets.insert(
                 set.id,
-                Members { number, instances, preferred, leader, search, short_of_room, tolerated_full_disks },
+                Members { number, instances, preferred, leader, search, scanner, short_of_room, tolerated_full_disks },
             );
         }
         self.any_short.store(sets.values().any(|members| members.short_of_room.is_some()), Ordering::Relaxed);
@@ -364,6 +367,14 @@ impl Sets for Router {
 
     fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         self.element(set).map(|element| element as Arc<dyn LocalReads>)
+    }
+
+    fn scan_instance(&self, set: SetId, start: &[u8], end: &[u8]) -> Option<InstanceId> {
+        self.instance_for_scan(set, start, end)
+    }
+
+    async fn scan_at(&self, instance: InstanceId, set: SetId, request: RemotePageRequest) -> Option<RemotePage> {
+        self.ask_page(instance, set, request).await
     }
 }
 

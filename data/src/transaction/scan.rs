@@ -2,6 +2,7 @@
 //!
 //! Either way, a long scan has the next pages of its sets read ahead in parallel. That does not change its result.
 
+mod merged;
 mod progress;
 mod ranges;
 
@@ -9,11 +10,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_sql::error::Error;
 use quorate_sql::program;
 use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
-use quorate_txn::apply::next_key;
 use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanProgram, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
 
 use super::SessionTransaction;
+use merged::SetPage;
 pub(super) use progress::OpenScans;
 use progress::ScanProgress;
 
@@ -154,105 +155,6 @@ impl SessionTransaction {
         };
         Ok(ScanPage { rows: rows(page.rows), output, next: next.map(|next| self.scans.suspend(next, progress)) })
     }
-
-    /// Scans all sets in parallel and merges their pages. Rows beyond the end of the shortest page are read again for
-    /// the next one. The cursor is the position in key order.
-    pub(super) async fn scan_merged(
-        &mut self,
-        sets: &[SetId],
-        scan: &Scan,
-        from: Option<ScanCursor>,
-    ) -> Result<ScanPage, Error> {
-        let mut progress = self.scans.resume(from.as_ref());
-        let reads_ahead = self.reads_ahead(scan, &progress);
-        let batch = self.merged_requests(sets, scan, from.map(|cursor| cursor.0));
-        if reads_ahead {
-            self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Page);
-        }
-        let mut merged: Vec<(Bytes, Bytes)> = Vec::new();
-        let mut edge: Option<Bytes> = None;
-        let mut failed: Option<(Bytes, Error)> = None;
-        for page in self.scan_sets(batch, scan, &mut progress).await? {
-            let mut part = SetPage::new(page, scan)?;
-            merged.append(&mut part.rows);
-            if let Some(resume) = part.resume {
-                let first = edge.as_ref().is_none_or(|edge| if scan.reverse { resume > *edge } else { resume < *edge });
-                if first {
-                    failed = part.wrong.map(|error| (resume.clone(), error));
-                    edge = Some(resume);
-                }
-            }
-        }
-        if let Some(edge) = &edge {
-            if reads_ahead && failed.is_none() {
-                let batch = self.merged_requests(sets, scan, Some(edge.clone()));
-                self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Page);
-            }
-            // Ascending, the edge is the first key not seen; descending, the first key above everything not seen.
-            merged.retain(|(key, _)| if scan.reverse { key >= edge } else { key < edge });
-        }
-        // The stable sort merges the runs of the sets in linear time.
-        merged.sort_by(|a, b| if scan.reverse { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
-        let next = match failed {
-            // The rows before the failing one are returned first, since the client may not need more.
-            Some((behind, _)) if !merged.is_empty() => Some(at_row(&behind, scan.reverse)),
-            Some((_, error)) => return Err(error),
-            None => edge,
-        };
-        let next = next.map(|next| self.scans.suspend(next, progress));
-        if scan.program.is_some() {
-            return Ok(ScanPage { rows: Vec::new(), output: Some(program::from_keyed_rows(&merged)?), next });
-        }
-        Ok(ScanPage { rows: rows(merged), output: None, next })
-    }
-
-    fn merged_requests(&self, sets: &[SetId], scan: &Scan, position: Option<Bytes>) -> Vec<SetReads> {
-        let request = |set: &SetId| self.page_request(*set, bounds(scan, position.clone()), scan, position.is_none());
-        sets.iter().map(request).collect()
-    }
-}
-
-/// One set's contribution to a merged page: stored rows, or a pushdown plan's output.
-struct SetPage {
-    rows: Vec<(Bytes, Bytes)>,
-    resume: Option<Bytes>,
-    /// The error of the row just before `resume`. If set, `rows` is empty.
-    wrong: Option<Error>,
-}
-
-impl SetPage {
-    fn new(page: coordinator::Page, scan: &Scan) -> Result<SetPage, Error> {
-        let coordinator::Page { mut rows, output, resume } = page;
-        match (output, &scan.program) {
-            (Some(Ok(output)), _) => Ok(SetPage { rows: program::keyed_rows(&output)?, resume, wrong: None }),
-            (Some(Err(wrong)), _) => {
-                let wrong = program::decode_error(&wrong);
-                // A page that fails without a row to blame fails at once.
-                if resume.is_none() { Err(wrong) } else { Ok(SetPage { rows: Vec::new(), resume, wrong: Some(wrong) }) }
-            }
-            (None, None) => Ok(SetPage { rows, resume, wrong: None }),
-            (None, Some(program)) => {
-                let (output, stopped) = program::over(program, &rows)?;
-                let done = program::keyed_rows(&output)?;
-                let Some(stopped) = stopped else { return Ok(SetPage { rows: done, resume, wrong: None }) };
-                let (key, _) = rows.swap_remove(stopped.at);
-                // An ascending scan resumes at a key and a descending one after it; to skip the row, these are swapped.
-                let part = if stopped.at == 0 {
-                    let behind = if scan.reverse { key } else { next_key(&key) };
-                    SetPage { rows: Vec::new(), resume: Some(behind), wrong: Some(stopped.error) }
-                } else {
-                    let before = if scan.reverse { next_key(&key) } else { key };
-                    SetPage { rows: done, resume: Some(before), wrong: None }
-                };
-                Ok(part)
-            }
-        }
-    }
-}
-
-/// Converts the position after a row into the position that reads the row again.
-fn at_row(behind: &Bytes, reverse: bool) -> Bytes {
-    if reverse { next_key(behind) } else { behind.slice(..behind.len() - 1) }
 }
 
 fn bounds(scan: &Scan, position: Option<Bytes>) -> (Bytes, Bytes) {

@@ -605,6 +605,9 @@ impl Instance {
         let runtime = tokio::runtime::Handle::current();
         let receiver = quorate_data::Receiver { elements: Arc::downgrade(&elements), runtime: runtime.clone() };
         self.peers.register(quorate_data::LEADER_SERVICE, Arc::new(receiver));
+        let scans =
+            quorate_data::ScanReceiver { elements: Arc::downgrade(&elements), runtime: self.background.clone() };
+        self.peers.register(quorate_data::SCAN_SERVICE, Arc::new(scans));
         let receiver = inquiry::Receiver {
             running: self.running.subscribe(),
             databases: Arc::downgrade(&self.databases),

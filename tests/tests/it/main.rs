@@ -42,6 +42,7 @@ mod inverted_indexes;
 mod isolation;
 mod jobs;
 mod kills;
+mod large_scans;
 mod levels;
 mod lifecycle;
 mod limits;

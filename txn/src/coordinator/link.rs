@@ -34,6 +34,8 @@ pub(crate) struct SetLink {
     pub(crate) answered: AtomicU64,
     /// Until when this instance's own element counts as behind.
     lags_until: Mutex<Option<Instant>>,
+    /// Large scans use no other replica until then, because it was too slow.
+    pub(super) remote_scans_paused_until: Mutex<Option<Instant>>,
     /// New snapshots.
     pub(crate) fresh: Lane,
     /// Snapshots from elsewhere.
@@ -71,6 +73,7 @@ impl SetLink {
             down: AtomicBool::new(false),
             answered: AtomicU64::new(0),
             lags_until: Mutex::new(None),
+            remote_scans_paused_until: Mutex::new(None),
             fresh: Lane::default(),
             moved: Lane::default(),
             jobs,

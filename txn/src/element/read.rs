@@ -94,6 +94,11 @@ impl ReplicaSet {
         self.read_safe(snapshot, false, patience, reads).await
     }
 
+    /// About how much the files of `[start, end)` take, compressed, as a fraction of the block cache.
+    pub fn cache_share(&self, start: &[u8], end: &[u8]) -> f64 {
+        self.store.kv().cache_share(start, end)
+    }
+
     /// Reads at a cut, at this element, leader or not. The index says all that there will ever be at or below the cut, so
     /// no leadership has to be proved. Waits for intents as long as the patience lasts.
     pub(super) async fn read_cut(

@@ -227,6 +227,11 @@ pub(crate) trait Kv: Send + Sync {
         0
     }
 
+    /// About how much the files of a range of rows take, as a fraction of the block cache.
+    fn cache_share(&self, _start: &[u8], _end: &[u8]) -> f64 {
+        0.0
+    }
+
     /// Copies the store to a directory that does not exist yet, as one consistent state that includes all written before the call.
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError>;
 

@@ -440,6 +440,11 @@ impl Kv for RocksKv {
         bytes.ok().flatten().unwrap_or(0)
     }
 
+    fn cache_share(&self, start: &[u8], end: &[u8]) -> f64 {
+        let sizes = self.db.get_approximate_sizes_cf(self.family(Family::Rows), &[rocksdb::Range::new(start, end)]);
+        sizes.iter().sum::<u64>() as f64 / self.memory.cache_bytes.max(1) as f64
+    }
+
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError> {
         // A checkpoint takes what is in files: without a write-ahead log the write buffers must be flushed first.
         self.flush()?;

@@ -1,4 +1,4 @@
-//! The state that a scan keeps between its pages: whether it has proved to be long, and its read-ahead.
+//! The state that a scan keeps between its pages: whether it has proved to be long, and what it has read ahead.
 //!
 //! The SQL engine holds only a cursor and never says that it has abandoned a scan. The cursor's bytes therefore own the
 //! state, so that dropping the cursor stops the read-ahead. The end of the transaction stops it too. A cursor whose
@@ -11,12 +11,15 @@ use parking_lot::Mutex;
 use quorate_sql::storage::ScanCursor;
 use quorate_txn::coordinator::ReadAhead;
 
+use super::merged::Leftovers;
+
 /// The state of one scan.
 #[derive(Default)]
 pub(super) struct ScanProgress {
     /// A page in this transaction has ended before its set's range did.
     pub(super) had_full_page: bool,
     pub(super) ahead: ReadAhead,
+    pub(super) leftovers: Option<Leftovers>,
 }
 
 type Slot = Mutex<Option<ScanProgress>>;

@@ -18,6 +18,7 @@ mod marks;
 mod omission;
 mod read;
 mod read_ahead;
+mod remote_scan;
 mod savepoint;
 mod staged_ranges;
 mod validate;

@@ -6,6 +6,7 @@
 //!
 //! A task stops at any error or uncertain version and drops it. The scan meets it again if it gets that far.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -16,6 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
 use super::fetch::FetchState;
+use super::remote_scan::RemoteReplica;
 use super::{Options, SetReads, Transaction, View};
 use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, ReadAnswer, ReadOp, ReadResult, SetId};
@@ -52,9 +54,19 @@ pub enum ReadAheadExtent {
 #[derive(Default)]
 pub struct ReadAhead {
     streams: Vec<Stream>,
+    /// Chosen once for each set, since the tasks of an ordered scan last only for a page.
+    replicas: BTreeMap<SetId, Option<Arc<RemoteReplica>>>,
     hits: usize,
     misses: usize,
     has_timed_out: bool,
+}
+
+impl ReadAhead {
+    /// Whether the process and the session have memory for pages that nobody has asked for yet.
+    pub fn has_memory() -> bool {
+        PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_SHARE
+            && quorate_budget::admit(PAGE_ESTIMATE).is_ok()
+    }
 }
 
 /// Everything beside the request that a page, and the need to validate it, depend on.
@@ -99,7 +111,7 @@ impl Buffer {
         while self.bytes.load(Relaxed) >= self.bytes_max || self.pages.load(Relaxed) >= self.pages_max.load(Relaxed) {
             self.changed.notified().await;
         }
-        if !has_memory() {
+        if !ReadAhead::has_memory() {
             return None;
         }
         self.pages.fetch_add(1, Relaxed);
@@ -107,11 +119,6 @@ impl Buffer {
         reservation.resize(PAGE_ESTIMATE);
         Some(reservation)
     }
-}
-
-fn has_memory() -> bool {
-    PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_SHARE
-        && quorate_budget::admit(PAGE_ESTIMATE).is_ok()
 }
 
 /// One page's share of its buffer and of [`PROCESS_BYTES`].
@@ -192,7 +199,7 @@ impl Transaction {
             if let Some((snapshot, read)) = wanted
                 && ahead.misses < ahead.hits + MISSES_MAX
                 && !ahead.has_timed_out
-                && has_memory()
+                && ReadAhead::has_memory()
             {
                 let buffer = Buffer {
                     bytes: AtomicUsize::new(0),
@@ -201,7 +208,10 @@ impl Transaction {
                     pages_max: AtomicUsize::new(PAGES_AHEAD),
                     changed: Notify::new(),
                 };
-                streams.push(reader.start_stream(its, snapshot, read, extent, Arc::new(buffer)));
+                // A scan of one set gains no parallelism elsewhere.
+                let choose = || (batch.len() > 1).then(|| reader.remote_replica(its, &read))?.map(Arc::new);
+                let replica = ahead.replicas.entry(reads.set).or_insert_with(choose).clone();
+                streams.push(reader.start_stream(its, snapshot, read, extent, Arc::new(buffer), replica));
             }
         }
         ahead.misses += usize::from(has_missed);
@@ -280,6 +290,7 @@ impl Transaction {
         read: ReadOp,
         extent: ReadAheadExtent,
         buffer: Arc<Buffer>,
+        replica: Option<Arc<RemoteReplica>>,
     ) -> Stream {
         let set = self.parts[at].link.set;
         let options = Options { age_of: Some(self.age()), ..Options::default() };
@@ -295,7 +306,7 @@ impl Transaction {
         let task = async move {
             while let Some(read) = next
                 && let Some(mut reservation) = room.reserve().await
-                && let Some(page) = reader.prefetch(its, snapshot, read).await
+                && let Some(page) = reader.prefetch(its, snapshot, read, replica.as_deref()).await
             {
                 reservation.resize(page.bytes());
                 next = page.following().filter(|_| extent == ReadAheadExtent::Range);
@@ -312,13 +323,31 @@ impl Transaction {
     }
 
     /// Makes one attempt at a page.
-    async fn prefetch(&mut self, at: usize, snapshot: SnapshotKey, read: ReadOp) -> Option<Box<PrefetchedPage>> {
+    async fn prefetch(
+        &mut self,
+        at: usize,
+        snapshot: SnapshotKey,
+        read: ReadOp,
+        replica: Option<&RemoteReplica>,
+    ) -> Option<Box<PrefetchedPage>> {
+        let (result, round_trips) = if let Some(replica) = replica
+            && let Some(result) = self.read_remotely(at, replica, &read).await
+        {
+            (result, 1)
+        } else {
+            self.fetch_page(at, &read).await?
+        };
+        let (index, unproven) = (self.parts[at].index, self.unproven);
+        Some(Box::new(PrefetchedPage { snapshot, read, result, index, unproven, round_trips }))
+    }
+
+    /// A page without an error, and the round trips that it took.
+    async fn fetch_page(&mut self, at: usize, read: &ReadOp) -> Option<(ReadResult, u64)> {
         let (patience, mut state) = (self.patience(PAGE_TIMEOUT), FetchState::default());
-        let answer = self.start_fetch(at, patience, &mut state).read(std::slice::from_ref(&read)).await;
+        let answer = self.start_fetch(at, patience, &mut state).read(std::slice::from_ref(read)).await;
         self.finish_fetch(at, state);
         let Ok(ReadAnswer::Rows(mut results)) = answer else { return None };
         let result = results.pop().filter(|result| !matches!(result, ReadResult::Output { result: Err(_), .. }))?;
-        let (index, unproven) = (self.parts[at].index, self.unproven);
-        Some(Box::new(PrefetchedPage { snapshot, read, result, index, unproven, round_trips: state.requests }))
+        Some((result, state.requests))
     }
 }

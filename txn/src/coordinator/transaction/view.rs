@@ -77,6 +77,12 @@ impl Transaction {
         View(Box::new(Transaction::new(self.shared.clone(), options)))
     }
 
+    /// The snapshot of a view, or else of the transaction, if it is a global read snapshot, which never moves.
+    pub fn global_snapshot(&self, view: Option<&View>) -> Option<Timestamp> {
+        let reader = view.map_or(self, |view| &view.0);
+        reader.snapshot.filter(|_| reader.cut.is_some())
+    }
+
     /// A view for system rows only, which checks no leadership until it is validated. With `locked_in`, it reads that
     /// set as of the last lock response from there, which takes no message if this instance has an element of the set.
     pub fn system_view(&mut self, locked_in: Option<SetId>) -> View {

@@ -1,0 +1,84 @@
+//! Reads the pages of a large scan at another instance's replica, although this instance has one too.
+//!
+//! Every gateway sends the large scans of a replica set to the same instance ([`Sets::scan_instance`]), so the block
+//! caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the snapshot's log
+//! index tells any replica whether it has all the rows.
+//!
+//! The remote replica is never needed. A page that it does not deliver is read as usual. So are all further pages once
+//! the scan has lost too much time to the replica, or has moved too many bytes for the rows that it examined.
+//!
+//! [`Sets::scan_instance`]: crate::traits::Sets::scan_instance
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::Transaction;
+use crate::protocol::{ReadOp, ReadResult};
+use crate::traits::{RemotePage, RemotePageRequest};
+
+/// The network and the replica's queue may add this fraction to the time that the replica works.
+const OVERHEAD_SHARE: u32 = 2;
+/// The time that a scan may lose beyond that.
+const ALLOWANCE: Duration = Duration::from_millis(150);
+/// A refused page counts as at least this much lost time, so that a replica that always refuses is soon left alone.
+const REFUSAL_COST: Duration = Duration::from_millis(50);
+/// After a scan has used up its allowance, new scans of the set do not try the replica for this long.
+const PAUSE: Duration = Duration::from_secs(3);
+/// The bytes that requests and responses may take for each row examined. They share a connection with commits, and a
+/// scan that returns most of its rows is limited by its gateway anyway.
+const BYTES_PER_ROW: usize = 8;
+/// The bytes that a scan may move beyond that.
+const BYTES_ALLOWANCE: usize = 512 << 10;
+
+/// The remote replica of one scan in one replica set.
+pub(super) struct RemoteReplica {
+    instance: u32,
+    /// The rest of [`ALLOWANCE`] and [`BYTES_ALLOWANCE`]. Zero is final.
+    allowances: Mutex<(Duration, usize)>,
+}
+
+impl Transaction {
+    /// The replica that should answer this read and those that follow it, unless it is the usual one.
+    pub(super) fn remote_replica(&self, at: usize, read: &ReadOp) -> Option<RemoteReplica> {
+        let ReadOp::Scan { start, end, program: Some(_), .. } = read else { return None };
+        let link = &self.parts[at].link;
+        if link.remote_scans_paused_until.lock().is_some_and(|until| Instant::now() < until) {
+            return None;
+        }
+        let instance = self.shared.sets.scan_instance(link.set, start, end)?;
+        Some(RemoteReplica { instance, allowances: Mutex::new((ALLOWANCE, BYTES_ALLOWANCE)) })
+    }
+
+    /// Makes one attempt at a page. The read must not depend on this transaction's writes.
+    pub(super) async fn read_remotely(&self, at: usize, replica: &RemoteReplica, read: &ReadOp) -> Option<ReadResult> {
+        let (link, (allowance, bytes)) = (&self.parts[at].link, *replica.allowances.lock());
+        if allowance.is_zero() || bytes == 0 || self.past {
+            return None;
+        }
+        let index = *self.cut.as_ref()?.indexes.get(&link.set)?;
+        let request = RemotePageRequest { at: self.snapshot?, index, read: read.clone() };
+        let began = Instant::now();
+        let response = self.shared.sets.scan_at(replica.instance, link.set, request);
+        let page = tokio::time::timeout(allowance.max(REFUSAL_COST), response).await.ok().flatten();
+        let left = match &page {
+            Some(page) => (allowance + page.work + page.work / OVERHEAD_SHARE).saturating_sub(began.elapsed()),
+            None => allowance.saturating_sub(began.elapsed().max(REFUSAL_COST)),
+        };
+        if left.is_zero() {
+            *link.remote_scans_paused_until.lock() = Some(Instant::now() + PAUSE);
+        }
+        let bytes = page.as_ref().map_or(bytes, |page| bytes_left(bytes, read, page));
+        *replica.allowances.lock() = (left.min(ALLOWANCE), bytes.min(BYTES_ALLOWANCE));
+        page.map(|page| page.result)
+    }
+}
+
+/// The allowance of bytes after a page.
+fn bytes_left(allowance: usize, read: &ReadOp, page: &RemotePage) -> usize {
+    let (ReadOp::Scan { program: Some(plan), .. }, ReadResult::Output { examined, .. }) = (read, &page.result) else {
+        return 0;
+    };
+    (allowance + BYTES_PER_ROW * *examined as usize).saturating_sub(plan.len() + page.result.bytes())
+}
