@@ -1,7 +1,8 @@
 //! The hash index of joins and groupings: finds the numbers of the entries that have a key.
 //!
-//! A large index does not fit in the CPU's caches, and one lookup is a chain of dependent misses. [`KeyIndex::prefetch`]
-//! takes each step for many keys in a tight loop, so that the CPU overlaps their misses. It changes no result.
+//! A large index does not fit in the CPU's caches, and one lookup is a chain of dependent misses.
+//! [`KeyIndex::prefetch`] takes each step for many keys in a tight loop, so that the CPU overlaps their misses. It
+//! changes no result.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};

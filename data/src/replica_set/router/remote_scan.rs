@@ -2,7 +2,7 @@
 //! to that instance.
 //!
 //! The assignment depends only on the directory, so all gateways agree on it, and each instance caches only its own
-//! sets. A page is read like a local read at the receiver. It involves no leader, and does not count as a leader's load.
+//! sets. A page is read like a local read at the receiver. It involves no leader, and adds to no leader's load.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;

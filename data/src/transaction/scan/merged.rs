@@ -1,8 +1,8 @@
 //! Ordered scans: reads all replica sets in parallel, and merges their pages in key order.
 //!
-//! A merged page ends where the shortest of the sets' pages does, and that position alone is the cursor. The rows beyond
-//! it are normally read again. A long scan keeps them instead if they cannot change: at a global read snapshot, in a
-//! transaction that has not written.
+//! A merged page ends where the shortest of the sets' pages does, and that position alone is the cursor. The rows
+//! beyond it are normally read again. A long scan keeps them instead if they cannot change: at a global read snapshot,
+//! in a transaction that has not written.
 
 use bytes::Bytes;
 use quorate_sql::error::Error;
