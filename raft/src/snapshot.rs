@@ -32,6 +32,9 @@ use crate::types::{ElementId, RaftLogId, RaftVote, StoredMembership, Types};
 
 const CHUNK: usize = 512 << 10;
 
+/// A received file is synced at this interval, so that other groups' commits never wait behind a whole file.
+const SYNC_BYTES: u64 = 8 << 20;
+
 /// Transfers that a follower remembers; older ones are removed.
 const OFFERS_MAX: usize = 2;
 
@@ -513,7 +516,7 @@ impl Shared {
             file.set_len(offset)?;
             return Err(error);
         }
-        if end == offer.bytes {
+        if end == offer.bytes || end / SYNC_BYTES > offset / SYNC_BYTES {
             file.sync_all()?;
         }
         *self.moved.lock() = Some(Instant::now());

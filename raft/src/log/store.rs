@@ -37,6 +37,9 @@ const KIND_COMMITTED: u8 = 5;
 /// Most files that the log keeps open. Old entries are read only for members that are behind.
 const OPEN_FILES: i32 = 128;
 
+/// Flushes and compactions start writeback after this many bytes, so that a commit never waits behind a whole file.
+const WRITEBACK_BYTES: u64 = 1 << 20;
+
 /// Unless groups are relaxed, every write has an fsync of its own, so that a loss of power can cut off the last one only ([`tail`]).
 pub(super) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
@@ -104,6 +107,7 @@ impl LogStore {
         db_options.set_level_zero_file_num_compaction_trigger(10);
         db_options.set_compression_type(DBCompressionType::Lz4);
         db_options.set_max_background_jobs(2);
+        db_options.set_bytes_per_sync(WRITEBACK_BYTES);
         db_options.set_keep_log_file_num(2);
         db_options.set_max_log_file_size(1 << 20);
         db_options.set_log_level(LogLevel::Warn);

@@ -43,6 +43,10 @@ const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 /// For all stores of the process. A flush mostly waits for the disk, once for each family; behind those of other stores, its own store's writes would have to stop.
 const FLUSH_THREADS: i32 = 4;
 
+/// Flushes and compactions start writeback after this many bytes. If a whole file reached the disk only with its final
+/// fsync, the Raft log's fsyncs would queue behind it, and all commits with them.
+const WRITEBACK_BYTES: u64 = 1 << 20;
+
 /// So many flushes of staged writes are compacted at once; well below the 20 at which RocksDB slows writes down.
 const STAGED_FILES: i32 = 10;
 
@@ -201,6 +205,7 @@ impl RocksKv {
         // Under a bound for all stores together, whichever writes next is flushed, however little it holds.
         options.set_db_write_buffer_size(memory.write_buffer_bytes);
         options.set_max_background_jobs(2);
+        options.set_bytes_per_sync(WRITEBACK_BYTES);
         let mut threads = Env::new().map_err(|e| damaged(path, &e))?;
         threads.set_high_priority_background_threads(FLUSH_THREADS);
         options.set_env(&threads);
