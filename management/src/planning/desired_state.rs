@@ -151,6 +151,9 @@ pub struct SetDirectory {
     pub members: Vec<MemberPlace>,
     /// Which of them should lead.
     pub preferred_leader: ElementNumber,
+    /// The members that store no rows. An older management instance names none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub witnesses: Vec<ElementNumber>,
     /// The instance of one of them whose disk is down to its reserve, by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub short_of_room: Option<String>,
@@ -337,6 +340,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                     number,
                     members: all_places(model, set),
                     preferred_leader: set.preferred_leader,
+                    witnesses: set.members.iter().copied().filter(|member| model.elements[member].witness).collect(),
                     short_of_room: short_of_room(model, set).map(Instance::full_name),
                     tolerated_full_disks: tolerated_full_disks(model, set),
                 })

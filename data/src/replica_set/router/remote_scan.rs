@@ -35,13 +35,14 @@ type WireRequest = (u32, SetId, Timestamp, LogIndex, ReadOp);
 /// The page's output and where the scan resumes, the rows examined, and the time of the work.
 type WireResponse = (Bytes, Option<Bytes>, u32, Duration);
 
-/// The instance that serves the large scans of each set: the member with the fewest sets so far, and among those the
-/// preferred leader.
+/// The instance that serves the large scans of each set: of the members that store rows, the one with the fewest sets
+/// so far, and among those the preferred leader.
 pub(super) fn assign(sets: &[SetDirectory]) -> Vec<Option<InstanceId>> {
     let mut assigned: BTreeMap<InstanceId, usize> = BTreeMap::new();
     let choose = |set: &SetDirectory| {
         let load = |instance| assigned.get(&instance).copied().unwrap_or(0);
-        let member = set.members.iter().min_by_key(|it| (load(it.instance), it.element != set.preferred_leader))?;
+        let copies = set.members.iter().filter(|member| !set.witnesses.contains(&member.element));
+        let member = copies.min_by_key(|it| (load(it.instance), it.element != set.preferred_leader))?;
         *assigned.entry(member.instance).or_default() += 1;
         Some(member.instance)
     };
@@ -151,6 +152,9 @@ mod tests {
         assert_eq!(read_page(&Follower(6), request).await, Err("this replica lags behind the snapshot"));
     }
 
+    /// An instance that holds only witnesses.
+    const WITNESS: InstanceId = 9;
+
     /// The assignment for sets with these instances, of which the first is the preferred leader.
     fn assigned(sets: &[&[InstanceId]]) -> Vec<InstanceId> {
         let set = |instances: &&[InstanceId]| SetDirectory {
@@ -162,6 +166,7 @@ mod tests {
                 .map(|&instance| MemberPlace { element: instance.into(), instance })
                 .collect(),
             preferred_leader: instances[0].into(),
+            witnesses: vec![WITNESS.into()],
             short_of_room: None,
             tolerated_full_disks: Vec::new(),
         };
@@ -172,5 +177,10 @@ mod tests {
     fn sets_go_to_their_preferred_leaders_as_far_as_that_spreads_them() {
         assert_eq!(assigned(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 2, 3]]), [1, 2, 3, 1]);
         assert_eq!(assigned(&[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]]), [1, 3, 2]);
+    }
+
+    #[test]
+    fn a_witness_is_assigned_no_scans() {
+        assert_eq!(assigned(&[&[1, 2, WITNESS], &[2, 1, WITNESS], &[1, 2, WITNESS]]), [1, 2, 1]);
     }
 }

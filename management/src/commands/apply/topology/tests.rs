@@ -7,7 +7,7 @@ use crate::commands::command::Command;
 use crate::model::ElementNumber;
 use crate::model::lifecycle::Target;
 use crate::model::moves::Outcome;
-use crate::planning::desired_state::{DesiredElement, Goal, reconcile};
+use crate::planning::desired_state::{DesiredElement, Goal, directory, reconcile};
 use crate::planning::planner::simulation::simulate;
 use crate::planning::planner::{Next, is_applied, next};
 use crate::testing::{self, THEN, accept, dice, instance_down, spec};
@@ -182,8 +182,7 @@ fn no_copy_gives_way_to_a_witness_once_another_has_failed() {
     assert_eq!((&moving.from[..], moving.abandoned), (&[3][..], true));
 }
 
-#[test]
-fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
+fn two_copies_and_a_witness() -> Model {
     let mut model = Model { level: 2, ..testing::grid(3, 1) };
     model.grid.as_mut().unwrap().k = 2;
     accept(
@@ -191,6 +190,20 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
         Command::CreateDatabase { name: "demo".into(), replica_sets: Some(1), isolation: None, at_ms: THEN },
     );
     testing::all_report(&mut model, Status::Loaded);
+    model
+}
+
+#[test]
+fn the_directory_names_the_witness_of_a_set() {
+    let model = two_copies_and_a_witness();
+    let set = &directory(&model, 1)[0].sets[0];
+    assert_eq!((set.members.len(), set.witnesses.len()), (3, 1));
+    assert!(model.elements[&set.witnesses[0]].witness);
+}
+
+#[test]
+fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
+    let mut model = two_copies_and_a_witness();
     join(&mut model, spec(4));
     let planned = |groups: [u32; 4], wish: &dyn Fn(&mut Model)| {
         let mut model = model.clone();
