@@ -13,6 +13,23 @@ use nix::sys::stat::{Mode, umask};
 /// The permission bits of group and others.
 const OTHERS: u32 = 0o077;
 
+/// The size of a file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// The space that an unprivileged process can still use.
+    pub available: u64,
+    /// The capacity.
+    pub total: u64,
+}
+
+/// Measures the file system that contains `path`.
+#[allow(clippy::useless_conversion, reason = "block counts have 32 bits on some platforms")]
+pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
+    let stats = nix::sys::statvfs::statvfs(path)?;
+    let bytes = |blocks| u64::from(blocks).saturating_mul(stats.fragment_size().into());
+    Ok(DiskSpace { available: bytes(stats.blocks_available()), total: bytes(stats.blocks()) })
+}
+
 /// The remedy for a file error, if one is known, to be appended to the file's name.
 pub fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {

@@ -1,8 +1,6 @@
 //! Messages from the client: framing and decoding.
 //!
-//! Every read is checked against the end of its message, and names and texts are borrowed from it. (pgwire's own decoders copy
-//! each string, take bytes that are no UTF-8 for characters, and panic on a message that is shorter than its counts say, so the gateway uses
-//! the crate for what it sends and for the start of a session only.)
+//! Every read is checked against the end of its message, and names and texts are borrowed from it.
 //!
 //! A malformed message is 08P01: inside a well-framed message the session can go on, a broken frame ends it.
 

@@ -1,11 +1,9 @@
 //! Messages to the client, written straight into the output buffer.
 //!
-//! Nothing here touches the socket; `Io` decides when the buffer goes out. Rare messages are built with pgwire's message types; those of every
-//! query (rows, their description, completions) are written by hand, without an allocation.
+//! Nothing here touches the socket; `Io` decides when the buffer goes out. The messages of a query (rows, their
+//! description, completions) are written without an allocation.
 
 use bytes::{BufMut, BytesMut};
-use pgwire::messages::Message;
-use pgwire::messages::startup::{Authentication, BackendKeyData, SecretKey};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::format::Charset;
 use quorate_sql::session::{Column, CommandTag, CopyFormat, NoticeMessage, Notification, TransactionStatus};
@@ -22,16 +20,6 @@ pub enum Severity {
     Error,
     /// The session ends.
     Fatal,
-}
-
-/// Encodes one of pgwire's messages.
-fn put(message: &impl Message, out: &mut BytesMut) {
-    let before = out.len();
-    if let Err(error) = message.encode(out) {
-        // Only a message beyond pgwire's own limits.
-        tracing::error!(%error, "message not sent");
-        out.truncate(before);
-    }
 }
 
 /// BindComplete.
@@ -187,12 +175,15 @@ pub fn parameter_description(type_oids: impl ExactSizeIterator<Item = u32>, out:
 
 /// AuthenticationOk.
 pub fn authentication_ok(out: &mut BytesMut) {
-    put(&Authentication::Ok, out);
+    authentication(0, &[], out);
 }
 
 /// BackendKeyData.
 pub fn backend_key(process_id: i32, secret: i32, out: &mut BytesMut) {
-    put(&BackendKeyData::new(process_id, SecretKey::I32(secret)), out);
+    let start = begin(b'K', out);
+    out.put_i32(process_id);
+    out.put_i32(secret);
+    end(start, out);
 }
 
 /// ParameterStatus.

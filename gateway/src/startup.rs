@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::{Buf, BytesMut};
-use pgwire::messages::startup::Startup;
-use pgwire::messages::{DecodeContext, Message, ProtocolVersion};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::MAX_NAME_BYTES;
 use quorate_sql::settings::shown_name;
@@ -194,7 +192,22 @@ async fn packet(stream: &mut Stream, input: &mut BytesMut) -> Result<Option<Byte
     }
 }
 
-fn parameters(mut packet: BytesMut, code: u32) -> Result<Parameters, Error> {
+/// The names and values in the body of a startup message. Each ends with a zero byte, and an empty name ends the list.
+fn named_values(body: &[u8]) -> Result<BTreeMap<String, String>, Error> {
+    let Some(body) = std::str::from_utf8(body).ok().and_then(|body| body.strip_suffix('\0')) else {
+        return Err(violation("invalid startup packet layout: expected terminator as last byte"));
+    };
+    let (mut strings, mut named) = (body.split('\0'), BTreeMap::new());
+    while let Some(name) = strings.next().filter(|name| !name.is_empty()) {
+        named.insert(name.to_owned(), strings.next().unwrap_or_default().to_owned());
+    }
+    match strings.next() {
+        Some(_) => Err(violation("invalid startup packet layout: data after the terminator")),
+        None => Ok(named),
+    }
+}
+
+fn parameters(packet: BytesMut, code: u32) -> Result<Parameters, Error> {
     let (major, minor) = (code >> 16, code & 0xffff);
     if major != 3 {
         return Err(Error::unsupported(
@@ -202,16 +215,7 @@ fn parameters(mut packet: BytesMut, code: u32) -> Result<Parameters, Error> {
             "This server speaks protocol 3.0.",
         ));
     }
-    if packet.last() != Some(&0) || std::str::from_utf8(&packet[8..]).is_err() {
-        return Err(violation("invalid startup packet layout: expected terminator as last byte"));
-    }
-    let context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
-    let startup =
-        Startup::decode(&mut packet, &context).ok().flatten().ok_or_else(|| violation("invalid startup packet"))?;
-    if !packet.is_empty() {
-        return Err(violation("invalid startup packet layout: data after the terminator"));
-    }
-    let mut named: BTreeMap<String, String> = startup.parameters;
+    let mut named = named_values(&packet[8..])?;
     let options: Vec<String> = named.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
     options.iter().for_each(|name| drop(named.remove(name)));
     let mut user = named.remove("user").filter(|user| !user.is_empty()).ok_or_else(|| {

@@ -527,7 +527,7 @@ impl Shared {
     }
 
     fn has_room(&self, bytes: u64) -> Result<bool, io::Error> {
-        Ok(fs2::available_space(&self.directory)? >= bytes.saturating_add(FREE_LEAST))
+        Ok(quorate_files::disk_space(&self.directory)?.available >= bytes.saturating_add(FREE_LEAST))
     }
 
     /// Removes what other leaders have begun to send: a copy has been installed, and the log goes on from there.

@@ -92,7 +92,7 @@ pub(super) fn unmet_precondition(config: &Config, had_data: bool, runs: bool) ->
     if let Err(error) = nix::unistd::access(&config.data, AccessFlags::R_OK | AccessFlags::W_OK) {
         return Some(format!("its data directory {data} cannot be written: {}", error.desc()));
     }
-    if fs2::available_space(&config.data).is_ok_and(|free| free < FREE_BYTES_MIN) {
+    if quorate_files::disk_space(&config.data).is_ok_and(|space| space.available < FREE_BYTES_MIN) {
         return Some(format!("the file system of {data} is full"));
     }
     if let Some(Err(error)) = config.certificates.as_deref().map(quorate_tls::Credentials::open) {

@@ -12,7 +12,11 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-password", &[], "servers and clients must prepare and hash a password alike"),
     ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
-    ("quorate-raft", &["quorate-tls"], "replication carries bytes: it knows no SQL, no rows and no transactions"),
+    (
+        "quorate-raft",
+        &["quorate-files", "quorate-tls"],
+        "replication carries bytes: it knows no SQL, no rows and no transactions",
+    ),
     (
         "quorate-txn",
         &["quorate-budget"],
@@ -124,20 +128,20 @@ const EDGES: &[(&str, &[&str], &str)] = &[
 
 /// Libraries that must not be reachable from a crate, directly or not.
 const FORBIDDEN: &[(&str, &[&str], &str)] = &[
-    ("quorate-sql", &["tonic", "pgwire", "openraft", "rocksdb"], "SQL knows neither network nor consensus nor disk"),
+    ("quorate-sql", &["tonic", "openraft", "rocksdb"], "SQL knows neither network nor consensus nor disk"),
     (
         "quorate-txn",
-        &["openraft", "tonic", "pgwire", "sqlparser"],
+        &["openraft", "tonic", "sqlparser"],
         "transactions are proved in simulation, which has none of these",
     ),
     (
         "quorate-query",
-        &["tonic", "pgwire", "openraft", "rocksdb"],
+        &["tonic", "openraft", "rocksdb"],
         "queries know neither network nor consensus nor disk but their own",
     ),
-    ("quorate-raft", &["sqlparser", "pgwire"], "commands are bytes to the replication"),
-    ("quorate-admin", &["rocksdb", "openraft", "pgwire", "sqlparser"], "the operators' tool builds in seconds"),
-    ("quorate-shell", &["rocksdb", "openraft", "pgwire", "sqlparser", "tonic"], "the prompt sees what a client sees"),
+    ("quorate-raft", &["sqlparser"], "commands are bytes to the replication"),
+    ("quorate-admin", &["rocksdb", "openraft", "sqlparser"], "the operators' tool builds in seconds"),
+    ("quorate-shell", &["rocksdb", "openraft", "sqlparser", "tonic"], "the prompt sees what a client sees"),
     ("quorate-supervisor", &["rocksdb", "openraft"], "the supervisor opens no store and joins no Raft group"),
     ("quorate-gateway", &["rocksdb", "openraft", "tonic"], "the gateway reaches data through a session only"),
 ];

@@ -99,7 +99,7 @@ impl Disk {
 
     /// Whether `bytes` can be written now, leaving part of the reserve for concurrent work.
     pub fn fits(&self, bytes: u64) -> bool {
-        fs2::available_space(&self.path).is_ok_and(|free| bytes + self.reserve() / 4 <= free)
+        quorate_files::disk_space(&self.path).is_ok_and(|space| bytes + self.reserve() / 4 <= space.available)
     }
 
     /// Defers compactions for `time`, unless disk space is needed.
@@ -138,9 +138,8 @@ impl Disk {
     /// Measures the free space, given the bytes that queries have `spilled`. Returns how many bytes they may spill in
     /// total, or `None` if the file system cannot be queried.
     pub fn refresh(&self, spilled: u64) -> Option<u64> {
-        let stats = fs2::statvfs(&self.path).ok()?;
-        let (free, reserve) =
-            (stats.available_space(), self.configured.unwrap_or(RESERVE.min(stats.total_space() / 4)));
+        let space = quorate_files::disk_space(&self.path).ok()?;
+        let (free, reserve) = (space.available, self.configured.unwrap_or(RESERVE.min(space.total / 4)));
         let owed: u64 = self
             .all_pending_writes
             .lock()

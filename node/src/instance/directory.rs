@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-use fs2::FileExt as _;
 use parking_lot::Mutex;
 use quorate_data::ElementPaths;
 use quorate_files::{CreatedDirectories, about, close_to_others, may_exist, replace_file};
@@ -204,7 +203,7 @@ impl DataDirectory {
         let had_lock = may_exist(&lock_path);
         let opened = File::options().create(true).truncate(false).write(true).open(&lock_path);
         let lock = opened.map_err(about("open", &lock_path)).inspect_err(|_| made.remove())?;
-        if let Err(error) = lock.try_lock_exclusive() {
+        if let Err(error) = lock.try_lock() {
             anyhow::bail!(
                 "{} is in use by another process ({error}); two instances cannot share a data directory",
                 path.display()
@@ -359,7 +358,7 @@ impl DataDirectory {
 
     /// Bytes that copies of elements may take here, if that can be told.
     pub fn room(&self) -> Option<u64> {
-        fs2::available_space(&self.path).ok().map(|free| free.saturating_sub(quorate_raft::FREE_LEAST))
+        quorate_files::disk_space(&self.path).ok().map(|space| space.available.saturating_sub(quorate_raft::FREE_LEAST))
     }
 
     /// The shared Raft log.

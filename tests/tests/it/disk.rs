@@ -155,8 +155,9 @@ async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
     let ballast = File::create(data.join("ballast")).unwrap();
     let leave = |mib: u64| {
         let has = ballast.metadata().unwrap().len();
-        let size = has + fs2::available_space(&data).unwrap() - mib * MIB;
-        ballast.set_len(size).and_then(|()| fs2::FileExt::allocate(&ballast, size)).unwrap();
+        let size = has + quorate_files::disk_space(&data).unwrap().available - mib * MIB;
+        ballast.set_len(size).unwrap();
+        nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
     };
     leave(150);
     verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
