@@ -155,7 +155,7 @@ fn the_admin_commands_page_is_current() {
 
 #[test]
 fn the_configuration_page_is_current() {
-    let mut page = Page::new("Configuration keys", "config/src/keys.rs");
+    let mut page = Page::new("Configuration keys", "node/config/src/keys.rs");
     page.paragraph(
         "An instance reads its configuration from the TOML file given to `quorate start --config FILE`. Every key is \
          also a flag, with `-` in place of `_` (`--sql-listen`), and a flag overrides the file. To change a key, edit \

@@ -281,7 +281,7 @@ fn modules_named(text: &str, depth: usize) -> Vec<&str> {
 fn modules_use_only_the_layers_below_them() {
     let files = rust_files();
     let (mut offences, mut uses) = (Vec::new(), 0);
-    for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql", "data", "supervisor"] {
+    for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql", "node/data", "node/supervisor"] {
         let sources = root().join(folder).join("src");
         let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
         // Modules of lower crates have no layer here, and `None` sorts below every layer.

@@ -33,7 +33,7 @@ async fn connect(port: u16, user: &str, password: &str) -> Result<Client, String
 
 /// The calls of the contract.
 fn calls() -> Vec<&'static str> {
-    let lines = include_str!("../../../proto/proto/admin.proto").lines();
+    let lines = include_str!("../../../admin/proto/proto/admin.proto").lines();
     lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next()).collect()
 }
 

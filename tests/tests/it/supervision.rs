@@ -363,7 +363,7 @@ fn d13_the_manual_has_every_component_key_and_state_of_supervision() {
         let row = format!("| `{}` | {} |", key.name, key.default.unwrap_or("–"));
         assert!(manual.contains(&row), "{row}");
     }
-    let contract = include_str!("../../../proto/proto/supervisor.proto");
+    let contract = include_str!("../../../admin/proto/proto/supervisor.proto");
     for state in contract.lines().find(|line| line.contains("// starting, ")).unwrap()["  // ".len()..].split(", ") {
         assert!(manual.contains(&format!("`{state}`")), "{state}");
     }
