@@ -9,24 +9,25 @@ use std::process::Command;
 /// Only `node` joins what the others keep apart; nothing depends on `tests`.
 const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-budget", &[], "memory and time are counted without knowing what they are for"),
+    ("quorate-levels", &[], "one table says which feature level each feature needs"),
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-password", &[], "servers and clients must prepare and hash a password alike"),
     ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
     (
         "quorate-raft",
-        &["quorate-files", "quorate-tls"],
+        &["quorate-levels", "quorate-files", "quorate-tls"],
         "replication carries bytes: it knows no SQL, no rows and no transactions",
     ),
     (
         "quorate-txn",
-        &["quorate-budget"],
+        &["quorate-levels", "quorate-budget"],
         "transactions know keys and values as bytes: no consensus library, no network, no SQL",
     ),
     ("quorate-sql-types", &["quorate-budget"], "values and their encodings depend on no other part of SQL"),
     ("quorate-sql-parse", &["quorate-budget", "quorate-password", "quorate-sql-types"], "the parser has no catalog"),
     (
         "quorate-sql-catalog",
-        &["quorate-budget", "quorate-sql-types", "quorate-sql-parse"],
+        &["quorate-levels", "quorate-budget", "quorate-sql-types", "quorate-sql-parse"],
         "the catalog stores definitions and evaluates nothing",
     ),
     (
@@ -42,6 +43,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-sql",
         &[
+            "quorate-levels",
             "quorate-budget",
             "quorate-sql-types",
             "quorate-sql-parse",
@@ -61,10 +63,14 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &["quorate-budget", "quorate-password", "quorate-sql", "quorate-tls"],
         "the gateway decodes, calls a session, and encodes; it decides nothing",
     ),
-    ("quorate-management", &["quorate-proto"], "the management state is a pure function of its commands"),
+    (
+        "quorate-management",
+        &["quorate-levels", "quorate-proto"],
+        "the management state is a pure function of its commands",
+    ),
     (
         "quorate-backup",
-        &[],
+        &["quorate-levels"],
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
@@ -81,6 +87,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-data",
         &[
+            "quorate-levels",
             "quorate-files",
             "quorate-proto",
             "quorate-raft",
@@ -100,6 +107,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-node",
         &[
+            "quorate-levels",
             "quorate-files",
             "quorate-config",
             "quorate-data",

@@ -32,7 +32,6 @@ mod testing;
 pub use commands::{Command, ElementReport, Refused, Reply};
 pub use model::disconnect::DisconnectMode;
 pub use model::encoding::DecodeError;
-pub use model::level::FeatureLevel;
 pub use model::lifecycle::{Status, Target};
 pub use model::{
     DatabaseNumber, ElementNumber, Instance, InstanceNumber, InstanceSpec, Millis, Model, NAME_BYTES_MAX, SetId,

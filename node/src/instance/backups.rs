@@ -14,10 +14,10 @@ use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };
 use quorate_data::{BackupSource, Database, RestoreDestination};
+use quorate_levels::Feature;
 use quorate_management::commands::backup::Change;
 use quorate_management::model::backup::{BackupLocation, CompletedBackup, Job, JobKind, Progress, State};
 use quorate_management::model::descriptor::GridDescriptor;
-use quorate_management::model::level::GRID_BACKUP_LEVEL;
 use quorate_management::model::options::Locale;
 use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
 use tokio::time::Instant;
@@ -210,7 +210,9 @@ impl Errand {
         loop {
             tokio::time::sleep(LOOK).await;
             let model = self.manager.last_known();
-            let Some(job) = self.recorded(&model).filter(|_| model.level >= GRID_BACKUP_LEVEL) else { continue };
+            let Some(job) = self.recorded(&model).filter(|_| model.level >= Feature::GridBackups.level()) else {
+                continue;
+            };
             let failure =
                 self.failure.lock().as_ref().filter(|it| it.since.elapsed() >= WARN_AFTER).map(|it| it.why.clone());
             // The text may differ with every attempt.

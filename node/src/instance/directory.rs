@@ -17,10 +17,10 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use quorate_data::ElementPaths;
 use quorate_files::{CreatedDirectories, about, close_to_others, may_exist, replace_file};
+use quorate_levels::{FIRST_LEVEL, FeatureLevel, NEWEST_LEVEL};
+use quorate_management::InstanceSpec;
 use quorate_management::model::generation::{Generation, Position};
-use quorate_management::model::level::FIRST_LEVEL;
-use quorate_management::{FeatureLevel, InstanceSpec};
-use quorate_raft::peers::{FEATURE_LEVEL, draw_start};
+use quorate_raft::peers::draw_start;
 use quorate_supervisor::presence;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -268,8 +268,8 @@ impl DataDirectory {
                 let identity: Identity =
                     serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", path.display()))?;
                 anyhow::ensure!(
-                    (FIRST_LEVEL..=FEATURE_LEVEL).contains(&identity.format),
-                    "{} has format {}, but this version reads formats up to {FEATURE_LEVEL}: \
+                    (FIRST_LEVEL..=NEWEST_LEVEL).contains(&identity.format),
+                    "{} has format {}, but this version reads formats up to {NEWEST_LEVEL}: \
                      start the newer version that wrote it",
                     path.display(),
                     identity.format

@@ -9,9 +9,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quorate_data::Database;
+use quorate_levels::Feature;
 use quorate_management::commands::distribution::Change;
 use quorate_management::model::distribution::Progress;
-use quorate_management::model::level::GENERATIONS_LEVEL;
 use quorate_management::model::lifecycle::Target;
 use quorate_management::model::{self, DatabaseNumber};
 use quorate_management::planning::planner::{self, Next};
@@ -143,7 +143,9 @@ fn loaded<'m>(model: &'m Model, databases: &KnownDatabases) -> Vec<(&'m model::D
 }
 
 async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: Duration) {
-    for (recorded, database) in loaded(model, databases).into_iter().filter(|_| model.level >= GENERATIONS_LEVEL) {
+    for (recorded, database) in
+        loaded(model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
+    {
         let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
         if let Err(error) = database.release_outcomes(&sets, retention).await {
             tracing::debug!(database = recorded.name, %error, "keeping transaction outcomes until all replica sets \

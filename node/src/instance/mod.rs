@@ -47,7 +47,7 @@ use quorate_data::{Disk, Elements, TransactionSettings};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
 use quorate_raft::log::{LogOptions, LogStore};
-use quorate_raft::peers::{FEATURE_LEVEL, Identity as PeerIdentity, Peers};
+use quorate_raft::peers::{Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimes};
 pub use quorate_supervisor::presence;
 use quorate_supervisor::systemd;
@@ -71,12 +71,6 @@ use directory::{DataDirectory, Identity, Membership};
 use distributor::Distributor;
 use memory::MemoryLimit;
 use port::OperatorPort;
-
-// Whoever raises one of them has to look at the others.
-const _: () = assert!(
-    FEATURE_LEVEL == quorate_management::model::encoding::NEWEST && FEATURE_LEVEL == quorate_txn::STORE_VERSION,
-    "replicas, managers and stores know the same feature levels"
-);
 
 /// How long operators' requests may take to end when the instance stops.
 const OPERATORS_MAX: Duration = Duration::from_secs(5);

@@ -10,13 +10,12 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use quorate_management::model::level::FIRST_LEVEL;
-use quorate_management::model::level::GENERATIONS_LEVEL;
+use quorate_levels::{FIRST_LEVEL, Feature, FeatureLevel, NEWEST_LEVEL};
 use quorate_management::planning::desired_state::{DesiredState, orders};
 use quorate_management::planning::old_copy::OldCopyError;
-use quorate_management::{Command, FeatureLevel, InstanceSpec, Refused, Reply};
+use quorate_management::{Command, InstanceSpec, Refused, Reply};
 use quorate_raft::FIRST_FREE_SERVICE;
-use quorate_raft::peers::{FEATURE_LEVEL, Identity, Peers, Service};
+use quorate_raft::peers::{Identity, Peers, Service};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -160,7 +159,7 @@ impl Founding {
             State::Member(membership, _) => Some(membership.name.clone()),
         };
         let management_peers = Some(self.management_peers.clone());
-        Greeting { spec: self.spec.clone(), grid, wants: self.wants.clone(), level: FEATURE_LEVEL, management_peers }
+        Greeting { spec: self.spec.clone(), grid, wants: self.wants.clone(), level: NEWEST_LEVEL, management_peers }
     }
 
     /// Everybody who is to found a grid of this name with this instance, in the order of its `management_peers`, and the newest feature level that all
@@ -256,7 +255,9 @@ impl Founding {
                 };
                 let seat = seat.ok_or("this instance is stopping")?;
                 // Managers change, and configurations that name them do not.
-                if let Some(active) = seat.active_elsewhere().filter(|_| level >= GENERATIONS_LEVEL) {
+                if let Some(active) =
+                    seat.active_elsewhere().filter(|_| level >= Feature::ManagementGenerations.level())
+                {
                     return Ok(Answer::Elsewhere(active));
                 }
                 let group = seat.member().ok_or("this instance is not a management instance")?;
@@ -276,7 +277,7 @@ impl Founding {
                     }));
                 }
                 let is_founder = membership.founders.iter().any(|founder| founder.identity == spec.identity);
-                if spec.management && (is_founder || required < GENERATIONS_LEVEL) {
+                if spec.management && (is_founder || required < Feature::ManagementGenerations.level()) {
                     return place_of_founder(membership, &spec, &group).map(Answer::Joined);
                 }
                 let outcome = group.propose(Command::RegisterInstance { spec, at_ms: now_ms() }).await;
@@ -397,7 +398,7 @@ pub async fn found(peers: &Peers, address: &str, membership: Membership) -> anyh
 
 /// Asks the instance at an address to be let into its grid; the inner error is the grid's final word.
 pub async fn join(peers: &Peers, address: &str, spec: &InstanceSpec) -> anyhow::Result<Result<Membership, Refused>> {
-    let wish = Ask::Join(Newcomer { spec: spec.clone(), level: FEATURE_LEVEL });
+    let wish = Ask::Join(Newcomer { spec: spec.clone(), level: NEWEST_LEVEL });
     match ask_active(peers, address, &wish).await? {
         Answer::Joined(membership) => Ok(Ok(membership)),
         Answer::Refused(refused) => Ok(Err(refused)),

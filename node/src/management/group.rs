@@ -9,14 +9,15 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_levels::{FeatureLevel, NEWEST_LEVEL};
 use quorate_management::commands::topology::Change;
 use quorate_management::model::generation::Generation;
 use quorate_management::planning::desired_state::{DesiredState, orders};
 use quorate_management::planning::repair;
 use quorate_management::service::PortError;
 use quorate_management::service::{LiveView, SILENT, Unreachable};
-use quorate_management::{Command, FeatureLevel, InstanceNumber, Millis, Model, Refused, Reply};
-use quorate_raft::peers::{FEATURE_LEVEL, Peers};
+use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
+use quorate_raft::peers::Peers;
 use quorate_raft::{Group, NOT_TAKEN, QUORUM_WAIT};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -300,7 +301,7 @@ impl ManagementGroup {
 
     /// The newest feature level that each instance's program knows, as far as it has said.
     fn levels(&self) -> BTreeMap<InstanceNumber, FeatureLevel> {
-        let own = (self.membership.instance, FEATURE_LEVEL);
+        let own = (self.membership.instance, NEWEST_LEVEL);
         self.peers.levels().into_iter().chain([own]).collect()
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_data::ElementPaths as _;
 use quorate_files::about;
+use quorate_levels::Feature;
 use quorate_management::InstanceNumber;
 use quorate_management::model::Location;
 use quorate_management::model::generation::Generation;
@@ -163,7 +164,7 @@ impl Seat {
         let Surroundings { directory, raft, .. } = &self.surroundings;
         let old = *self.record.lock();
         directory.change_identity(|identity| {
-            identity.reach_level(quorate_management::model::level::GENERATIONS_LEVEL);
+            identity.reach_level(Feature::ManagementGenerations.level());
             identity.seat = Some(SeatRecord { since: wanted.since, era: old.era, member: None });
         })?;
         raft.log().remove_group(group_of(old.era))?;

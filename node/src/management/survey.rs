@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use quorate_levels::Feature;
 use quorate_management::model::generation::Position;
-use quorate_management::model::level::GENERATIONS_LEVEL;
 use quorate_management::model::managers::Stage;
 use quorate_management::service::PortError;
 use quorate_management::service::survey::{ManagementState, Survey, SurveyResponse, SurveyedInstance};
@@ -110,7 +110,7 @@ impl Seat {
         let (orders, applied) = (self.surroundings.orders.newest(), self.member().map(|member| member.last_known()));
         let ordered = orders.as_ref().and_then(|orders| orders.model.as_deref());
         let newest = ordered.into_iter().chain(applied.as_deref()).max_by_key(|model| model.position())?;
-        (newest.level >= GENERATIONS_LEVEL && newest.position() > known).then(|| newest.clone())
+        (newest.level >= Feature::ManagementGenerations.level() && newest.position() > known).then(|| newest.clone())
     }
 
     /// The answer of another instance, or what can be told without.
@@ -143,7 +143,7 @@ impl Seat {
         // The upgrade may have been finalised while this instance was away.
         others.retain(|other| {
             *other != self.surroundings.membership.instance
-                && levels.get(other).is_none_or(|level| *level >= GENERATIONS_LEVEL)
+                && levels.get(other).is_none_or(|level| *level >= Feature::ManagementGenerations.level())
         });
         others.sort_unstable();
         others

@@ -13,6 +13,7 @@ use std::collections;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use quorate_levels::{Feature, NEWEST_LEVEL};
 
 use crate::clock::Timestamp;
 use crate::codec::Malformed;
@@ -22,7 +23,7 @@ use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, a
 use crate::store::kv::{Batch, Family, Put};
 use crate::store::ledger::Listed;
 use crate::store::record::{self, Decided, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
-use crate::store::{LEVEL_OF_LOSSES, Replicated, STORE_VERSION, Store, StoreError};
+use crate::store::{Replicated, Store, StoreError};
 
 type HashMap<K, V> = collections::HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -341,7 +342,10 @@ impl<'a> Applier<'a> {
             Some(view) if view == self.replicated.successions.len() => Decided::AfterLoss,
             // Others rely on what this set had when it learnt of the loss (rule 18).
             _ if view.is_some() || self.is_orphan(&record) => return Ok(Applied::Prepared(record.at)),
-            _ if record.participants.len() > 1 && self.replicated.level >= LEVEL_OF_LOSSES && !self.breaks.keep => {
+            _ if record.participants.len() > 1
+                && self.replicated.level >= Feature::ReplicaSetLoss.level()
+                && !self.breaks.keep =>
+            {
                 Decided::Together
             }
             _ => Decided::Alone,
@@ -437,7 +441,7 @@ impl<'a> Applier<'a> {
 
     /// From here on the log may mean what it did not mean before; the store says so, too, so that no older program takes it for its own.
     fn raise(&mut self, level: u32) -> Result<Applied, Fatal> {
-        if level > STORE_VERSION {
+        if level > NEWEST_LEVEL {
             return Err(self.invariant(format!("feature level {level} is for a newer program")));
         }
         if level > self.replicated.level {

@@ -22,7 +22,7 @@ pub use command::is_relaxable;
 pub use element::{Breaks, ElementStatus, Options, Reclaiming, ReplicaSet, Retention, RowsHash};
 pub use store::kv::MemoryDisk;
 pub use store::rocks::StoreMemory;
-pub use store::{STORE_VERSION, StoreError, StoreLocation};
+pub use store::{StoreError, StoreLocation};
 
 #[cfg(test)]
 mod sim;

@@ -20,6 +20,7 @@ use std::sync::{Arc, atomic};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use quorate_levels::{FIRST_LEVEL, Feature, NEWEST_LEVEL};
 use quorate_tls::Stream;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
@@ -28,14 +29,11 @@ use uuid::Uuid;
 
 use super::frame::{Frame, Kind, fill};
 use super::marks::{self, Mark, Marks};
-use super::{FEATURE_LEVEL, Identity, SILENCE_MAX, ServiceId, Shared};
+use super::{Identity, SILENCE_MAX, ServiceId, Shared};
 use crate::types::InstanceId;
 
 /// The number of this service; members of a grid have it without registering it.
 pub(super) const SERVICE: ServiceId = 14;
-
-/// The level of programs that do not introduce themselves.
-const FIRST_LEVEL: u32 = 1;
 
 /// Largest introduction in bytes.
 const BYTES_MAX: usize = 64 << 10;
@@ -203,7 +201,7 @@ impl Acquaintances {
     pub(super) fn require(&self, level: u32) {
         let mut state = self.state.lock();
         state.required = state.required.max(level);
-        self.marks.are_sent.store(state.required >= marks::LEVEL, atomic::Ordering::Relaxed);
+        self.marks.are_sent.store(state.required >= Feature::LogMarks.level(), atomic::Ordering::Relaxed);
     }
 
     pub(super) fn levels(&self) -> HashMap<InstanceId, u32> {
@@ -271,7 +269,7 @@ impl Acquaintances {
         let state = self.state.lock();
         Introduction {
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            level: FEATURE_LEVEL,
+            level: NEWEST_LEVEL,
             incarnation: self.own.incarnation,
             start: self.own.number,
             knows: state.peers.get(&to).and_then(|known| known.newest),
@@ -419,7 +417,7 @@ mod tests {
         if let Some(newest) = newest {
             others.know(3, newest);
         }
-        let peer = Peer { instance: 3, start: Some(own.own()), level: FEATURE_LEVEL };
+        let peer = Peer { instance: 3, start: Some(own.own()), level: NEWEST_LEVEL };
         (!own.hear(newest, None), others.objection(&peer).is_some())
     }
 
@@ -463,7 +461,7 @@ mod tests {
         assert!(known.know(3, start(5, 51)), "whoever came first");
         assert!(!known.know(3, unnumbered(5)));
         assert!(known.know(3, start(5, 50)));
-        let peer = |number| Peer { instance: 3, start: Some(start(5, number)), level: FEATURE_LEVEL };
+        let peer = |number| Peer { instance: 3, start: Some(start(5, number)), level: NEWEST_LEVEL };
         assert_eq!((known.objection(&peer(50)), known.objection(&peer(51)).is_some()), (None, true));
     }
 

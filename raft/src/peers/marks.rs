@@ -23,9 +23,6 @@ use crate::{beat, codec};
 /// Tells a mark.
 pub(crate) const SERVICE: ServiceId = 8;
 
-/// The feature level from which marks are sent.
-pub(super) const LEVEL: u32 = 2;
-
 /// Between two rounds of telling, which by default share their writes with heartbeats.
 const ROUND: Duration = Duration::from_millis(150);
 /// How long a round waits for its answers.

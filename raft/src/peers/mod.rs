@@ -55,10 +55,6 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Version of handshake and frames.
 pub const WIRE_VERSION: u16 = 4;
 
-/// The highest feature level that this version supports. A feature is gated on the level that introduced it, never on
-/// this constant: a grid keeps its level, with all its features, until its upgrade is finalized.
-pub const FEATURE_LEVEL: u32 = 3;
-
 /// How long others are asked whether this instance may start; those whose machine is off or cut off say nothing.
 const ASK_MAX: Duration = Duration::from_secs(1);
 

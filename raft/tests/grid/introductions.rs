@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_raft::peers::{CallError, Class, FEATURE_LEVEL, Identity, PREFACE, Peers, WIRE_VERSION};
+use quorate_levels::NEWEST_LEVEL;
+use quorate_raft::peers::{CallError, Class, Identity, PREFACE, Peers, WIRE_VERSION};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -144,7 +145,7 @@ async fn a_program_of_the_first_level_is_called_and_served_until_the_grid_is_upg
     assert_eq!(Wire::connect(address, CONSENSUS, 2).await.err(), Some(text(1)));
     let mut newer = Wire::connect(address, CONSENSUS, 3).await.unwrap();
     let answer = newer.introduce(&json!({"program": "9.1", "level": 7, "start": 30, "of": "the future"})).await;
-    assert_eq!((&answer["level"], &answer["refusal"]), (&json!(FEATURE_LEVEL), &Value::Null));
+    assert_eq!((&answer["level"], &answer["refusal"]), (&json!(NEWEST_LEVEL), &Value::Null));
     assert_eq!(newer.ask(NOTE, &number(3)).await, Some((ANSWER, number(3).to_vec())));
     assert_eq!(peers.levels(), HashMap::from([(1, 7), (3, 1)]));
     assert_eq!(*notes.arrived.lock(), [1, 3]);
@@ -158,13 +159,13 @@ async fn both_sides_hear_that_a_program_is_too_old() {
     other.set_address(1, &upgraded_at.to_string());
     upgraded.call(2, Class::Consensus, NOTE, number(1)).await.unwrap();
     other.call(1, Class::Consensus, NOTE, number(1)).await.unwrap();
-    upgraded.require_level(FEATURE_LEVEL);
+    upgraded.require_level(NEWEST_LEVEL);
     upgraded.call(2, Class::Consensus, NOTE, number(2)).await.expect("it can work at this level");
-    upgraded.require_level(FEATURE_LEVEL + 1);
+    upgraded.require_level(NEWEST_LEVEL + 1);
     until("it is cut off", || other.unreachable(1) == Some(true) && upgraded.incoming().borrow().is_empty()).await;
-    let required = FEATURE_LEVEL + 1;
+    let required = NEWEST_LEVEL + 1;
     let text = format!(
-        "instance 2 supports only feature level {FEATURE_LEVEL}, but this grid has been upgraded to level {required}"
+        "instance 2 supports only feature level {NEWEST_LEVEL}, but this grid has been upgraded to level {required}"
     );
     for call in [other.call(1, Class::Bulk, NOTE, number(3)), upgraded.call(2, Class::Bulk, NOTE, number(3))] {
         let call = call.await;

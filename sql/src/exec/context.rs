@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::FutureExt as _;
+use quorate_levels::Feature;
 use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 
 use super::Build;
@@ -15,7 +16,7 @@ use super::routines::{Nesting, RoutineState, TopLevel};
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, OutdatedObject, Rights, SearchPath, Table, denied, oids};
+use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, denied, oids};
 use crate::context::{EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
@@ -266,7 +267,7 @@ impl EvalContext for StatementContext {
     fn search_path(&self) -> Result<SearchPath<'_>, Error> {
         let mut setting = self.settings.search_path();
         // Earlier releases ignore the setting, and no schema but `public` can exist until the upgrade is finalized.
-        if setting != DEFAULT_SEARCH_PATH && self.database.feature_level() < DESCRIPTOR_LEVEL {
+        if setting != DEFAULT_SEARCH_PATH && self.database.feature_level() < Feature::Descriptors.level() {
             let names = crate::parse::stored::identifiers(setting, ',');
             if names.iter().any(|name| !name.is_empty()) && !names.iter().any(|name| name == "public") {
                 setting = DEFAULT_SEARCH_PATH;

@@ -31,12 +31,14 @@ mod views;
 
 use std::sync::Arc;
 
+use quorate_levels::Feature;
+
 pub(super) use views::is_promoted_to_temporary;
 
 use super::source::TableRows;
 use super::{Build, StatementContext};
 use crate::answer::Notice;
-use crate::catalog::{Catalog, DESCRIPTOR_LEVEL, Description, Object, Rights, Sequence, Table, TypeDefinition};
+use crate::catalog::{Catalog, Description, Object, Rights, Sequence, Table, TypeDefinition};
 use crate::context::EvalContext as _;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -192,7 +194,7 @@ impl Editor<'_> {
 
     /// Whether every instance of the grid can read schemas and comments.
     fn has_descriptors(&self) -> bool {
-        self.context.database.feature_level() >= DESCRIPTOR_LEVEL
+        self.context.database.feature_level() >= Feature::Descriptors.level()
     }
 
     /// 0A000 unless every instance of the grid can read schemas and comments.
@@ -202,8 +204,9 @@ impl Editor<'_> {
         }
         let level = self.context.database.feature_level();
         let message = format!(
-            "{feature} needs feature level {DESCRIPTOR_LEVEL}, and this grid works at level {level} until its upgrade \
-             is finalized"
+            "{feature} needs feature level {}, and this grid works at level {level} until its upgrade \
+             is finalized",
+            Feature::Descriptors.level()
         );
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }

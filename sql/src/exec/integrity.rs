@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::StatementContext;
 use super::index_reader::{Entries, rows_named};
@@ -16,7 +17,7 @@ use super::referential_actions::{Actions, Circles, Firing, Step};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
 use super::triggers::is_replica;
 use crate::catalog::definition::column_list;
-use crate::catalog::{Constraint, DESCRIPTOR_LEVEL, ForeignKey, Index, Link, Role, Table, show_values};
+use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Action;
@@ -127,7 +128,7 @@ impl Obligations {
     /// As in PostgreSQL, `session_replication_role = replica` switches off the checks and actions of foreign keys.
     fn skip_on_replica(&mut self, table: u32, context: &StatementContext) {
         if is_replica(context)
-            && context.database.feature_level() >= DESCRIPTOR_LEVEL
+            && context.database.feature_level() >= Feature::Descriptors.level()
             && let Some(table) = context.catalog.table_by_id(table)
         {
             self.gone.clear();

@@ -1,5 +1,7 @@
 //! The limits on a stored row: its size, and values that an instance of an earlier release could not decode.
 
+use quorate_levels::Feature;
+
 use crate::catalog::{Column, Table};
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -7,9 +9,8 @@ use crate::value::Value;
 
 /// The longest encoded row, its key included. The storage takes no longer ones.
 pub const ROW_BYTES_MAX: usize = 16 << 20;
-/// The same below [`LARGE_ROWS_LEVEL`].
+/// The same below [`Feature::LargeRows`].
 const EARLIER_ROW_BYTES_MAX: usize = 1 << 20;
-const LARGE_ROWS_LEVEL: u32 = 3;
 
 const FINALIZE: &str = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
 
@@ -18,7 +19,7 @@ pub(super) fn check(table: &Table, row: &[Value], bytes: usize, level: u32) -> R
     if bytes > ROW_BYTES_MAX {
         return Err(too_large(table, bytes, ROW_BYTES_MAX).with_hint("Spread large values over several rows."));
     }
-    if level >= LARGE_ROWS_LEVEL {
+    if level >= Feature::LargeRows.level() {
         return Ok(());
     }
     if bytes > EARLIER_ROW_BYTES_MAX {
@@ -40,12 +41,12 @@ pub(super) fn check_value(column: &Column, value: &Value, level: u32) -> Result<
 
 /// Rounds wide numbers below feature level 3, so that storing a long product works as in the earlier release.
 pub(super) fn round_wide_numbers(row: &mut [Value], grid: Semantics) {
-    if grid >= Semantics::of_level(LARGE_ROWS_LEVEL) {
+    if grid >= Semantics::of_level(Feature::LargeRows.level()) {
         return;
     }
     for value in row {
         if let Value::Numeric(number) = value
-            && number.feature_level() >= LARGE_ROWS_LEVEL
+            && number.feature_level() >= Feature::LargeRows.level()
             && let Some(rounded) = number.rounded_for_level_2()
         {
             *value = rounded.into();

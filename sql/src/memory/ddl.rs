@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::{MemoryTransaction, State, lock};
-use crate::catalog::{Catalog, DESCRIPTOR_LEVEL};
+use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::storage::{IfLocked, RowLock, current_catalog};
 
@@ -33,7 +34,7 @@ fn conflict() -> Error {
 
 impl State {
     pub(super) fn merges_ddl(&self) -> bool {
-        self.feature_level >= DESCRIPTOR_LEVEL
+        self.feature_level >= Feature::Descriptors.level()
     }
 }
 

@@ -7,6 +7,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_levels::Feature;
+
 use super::Session;
 use super::prepared::Compiled;
 use super::statement::{End, interrupted};
@@ -23,7 +25,7 @@ use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::parse::roles::RoleName;
 use crate::parse::{Parsed, Positions, Statement};
 use crate::settings::{Isolation, Settings};
-use crate::storage::databases::{DATABASES_LEVEL, DatabaseChange, DatabaseSessions, Databases, NewDatabase};
+use crate::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
 
 /// Other sessions get five seconds to leave a database, as in PostgreSQL: their clients may have just closed them.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -191,10 +193,11 @@ impl Session {
 
     fn admit_database_statement(&self, statement: &DatabaseStatement) -> Result<Arc<dyn Databases>, Error> {
         let (tag, level) = (statement.tag(), self.database.feature_level());
-        if level < DATABASES_LEVEL {
+        if level < Feature::SqlDatabases.level() {
             let message = format!(
-                "{tag} needs feature level {DATABASES_LEVEL}, and this grid works at level {level} until its upgrade \
-                 is finalized"
+                "{tag} needs feature level {}, and this grid works at level {level} until its upgrade \
+                 is finalized",
+                Feature::SqlDatabases.level()
             );
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"));
         }

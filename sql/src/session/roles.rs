@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_levels::Feature;
+
 use super::Session;
 use crate::answer::{CommandTag, Notice};
 use crate::catalog::{Catalog, GridRole, Rights, Roles, RolesChange, denied, no_role};
@@ -14,11 +16,7 @@ use crate::format::{FormatSettings, parse_timestamptz};
 use crate::parse::RoleStatement;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::{RoleChange, RoleOptions};
-use crate::storage::databases::DATABASES_LEVEL;
 use crate::storage::repeated;
-
-/// The feature level that introduced roles.
-const ROLES_LEVEL: u32 = 2;
 
 fn has_dependents(role: &str) -> Error {
     let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
@@ -62,7 +60,7 @@ impl Session {
             return Err(Error::read_only(tag));
         }
         // Roles belong to the grid, so they can be changed from a built-in database, whose `require` always fails.
-        if self.database.feature_level() < ROLES_LEVEL {
+        if self.database.feature_level() < Feature::Roles.level() {
             self.database.require("a role")?;
         }
         if let (RoleChange::Drop { names, .. }, Some(databases)) = (change, self.database.databases()) {
@@ -203,7 +201,7 @@ impl RoleEditor<'_> {
         }
         role.superuser = options.superuser.unwrap_or(role.superuser);
         role.creates_roles = options.creates_roles.unwrap_or(role.creates_roles);
-        if self.level >= DATABASES_LEVEL {
+        if self.level >= Feature::SqlDatabases.level() {
             role.creates_databases = options.creates_databases.unwrap_or(role.creates_databases);
         } else if options.creates_databases == Some(true) {
             self.notices.push("CREATEDB is not stored until the grid's upgrade is finalized".to_owned());
@@ -212,7 +210,7 @@ impl RoleEditor<'_> {
             if !self.rights.is_superuser {
                 return Err(denied("must be superuser to create bypassrls users"));
             }
-            if self.level < crate::catalog::DESCRIPTOR_LEVEL {
+            if self.level < Feature::Descriptors.level() {
                 return Err(Error::unsupported(
                     "BYPASSRLS before the grid's upgrade is finalized",
                     "quorate-admin gridUpgrade",

@@ -18,7 +18,7 @@ use quorate_tests::wait::eventually;
 use tempfile::TempDir;
 
 /// The feature level of this build.
-pub(super) const NEWEST_LEVEL: u32 = 3;
+pub(super) const NEWEST_LEVEL: u32 = 4;
 
 fn fixture(release: &str, file: &str) -> PathBuf {
     Path::new("formats").join(release).join(file)

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use quorate_management::FeatureLevel;
+use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_sql::board::Board;
-use quorate_sql::catalog::{DESCRIPTOR_LEVEL, Description};
+use quorate_sql::catalog::Description;
 use quorate_sql::databases::Ctype;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
@@ -33,8 +33,6 @@ const TABLES_PAGE: u32 = 1000;
 /// The number of threads that one database's statements may block. Well below the runtime's limit: if all threads
 /// blocked, none could wake the others.
 const THREADS_HELD_MAX: usize = 128;
-/// The feature level of indexes, constraints, sequences, epochs, and the weaker isolation levels.
-pub(crate) const LEVEL_2: FeatureLevel = 2;
 
 pub(crate) struct DatabaseState {
     pub(crate) name: String,
@@ -179,15 +177,15 @@ impl DatabaseState {
 
     /// Whether it is loaded, and may have indexes and epochs.
     pub(crate) fn works_at_level_2(&self) -> bool {
-        self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= LEVEL_2
+        self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= Feature::Epochs.level()
     }
 
     /// Encodes a descriptor. Fails with 0A000 if an instance of the grid may be unable to read it.
     pub(crate) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
         description.feature_of_level_2().map_or(Ok(()), |feature| self.require_level_2(feature))?;
         let level = self.feature_level();
-        if let Some(feature) = description.feature_of_level_3().filter(|_| level < DESCRIPTOR_LEVEL) {
-            return Err(level_too_low(feature, DESCRIPTOR_LEVEL, level));
+        if let Some(feature) = description.feature_of_level_3().filter(|_| level < Feature::Descriptors.level()) {
+            return Err(level_too_low(feature, Feature::Descriptors.level(), level));
         }
         Ok(description.encode(level).into())
     }
@@ -195,7 +193,11 @@ impl DatabaseState {
     /// 0A000 while an instance of the grid may not know a feature.
     pub(crate) fn require_level_2(&self, feature: &str) -> Result<(), Error> {
         let level = self.level.load(Ordering::Relaxed);
-        if level >= LEVEL_2 { Ok(()) } else { Err(level_too_low(feature, LEVEL_2, level)) }
+        if level >= Feature::Indexes.level() {
+            Ok(())
+        } else {
+            Err(level_too_low(feature, Feature::Indexes.level(), level))
+        }
     }
 
     pub(crate) fn known(&self) -> Arc<CatalogSnapshot> {
@@ -298,7 +300,7 @@ impl DatabaseState {
         version: VersionRow,
     ) -> Result<Option<CatalogSnapshot>, Error> {
         let missed = version.version.saturating_sub(older.version.version);
-        if !(1..=ChangeRow::KEPT).contains(&missed) || self.feature_level() < DESCRIPTOR_LEVEL {
+        if !(1..=ChangeRow::KEPT).contains(&missed) || self.feature_level() < Feature::Descriptors.level() {
             return Ok(None);
         }
         let versions = older.version.version + 1..=version.version;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_sql::catalog::DESCRIPTOR_LEVEL;
+use quorate_levels::Feature;
 use quorate_sql::error::Error;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::Options;
@@ -115,7 +115,7 @@ impl Dropped {
         };
         let released = newest(&release_key())?.map(|(released, _)| released);
         let is_scanned = self.last_scan.is_some_and(|(at, seen)| seen == released && at.elapsed() < RESCAN_AFTER);
-        if is_scanned && database.feature_level() >= DESCRIPTOR_LEVEL {
+        if is_scanned && database.feature_level() >= Feature::Descriptors.level() {
             return Ok(());
         }
         let stored = leader(database, set).map(|replica| tokio::task::block_in_place(|| stored_ids(&replica)));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_management::FeatureLevel;
+use quorate_levels::FeatureLevel;
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::Config;

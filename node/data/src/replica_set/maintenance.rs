@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use quorate_levels::Feature;
 use quorate_management::ElementNumber;
-use quorate_management::model::level::FIRST_LEVEL;
 use quorate_management::planning::desired_state::DesiredElement;
 use quorate_raft::Group;
 use quorate_txn::clock::Timestamp;
@@ -172,7 +172,7 @@ impl Maintenance {
             let limits = (context.log_retention.min(if group.is_witness() { u64::MAX } else { bytes }), time);
             let keep =
                 retention.entries(SystemTime::now(), group.last_index(), context.raft.log().appended_bytes(), limits);
-            let marks = (order.level > FIRST_LEVEL).then(|| retention.clone());
+            let marks = (order.level >= Feature::TopologyChanges.level()).then(|| retention.clone());
             // In a separate task, so that a slow disk does not delay transaction timers.
             let flushing = async move {
                 if let Some(Err(error)) = marks.map(|marks| tokio::task::block_in_place(|| marks.save(&directory))) {

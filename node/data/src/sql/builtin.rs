@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use quorate_management::FeatureLevel;
+use quorate_levels::FeatureLevel;
 use quorate_sql::catalog::{Catalog, Roles, RolesChange};
 use quorate_sql::databases::DatabaseInfo;
 use quorate_sql::error::Error;

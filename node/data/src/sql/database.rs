@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_gateway::TokioTimer;
-use quorate_management::FeatureLevel;
+use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::Isolation;
 use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::DatabaseDirectory;
@@ -22,7 +22,7 @@ use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::TxnId;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::database::state::{Access, DatabaseState, LEVEL_2};
+use crate::database::state::{Access, DatabaseState};
 use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
 
@@ -109,10 +109,10 @@ impl Database {
 impl storage::Database for Database {
     fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
         // The lowest priority is for background work, which yields instead of queueing for locks.
-        let queues = self.inner.feature_level() >= LEVEL_2 && options.age_of != Some(u64::MAX);
+        let queues = self.inner.feature_level() >= Feature::IsolationLevels.level() && options.age_of != Some(u64::MAX);
         let txn = self.inner.coordinator.begin(Options {
             queues,
-            batches: self.inner.feature_level() > LEVEL_2,
+            batches: self.inner.feature_level() >= Feature::BatchedRequests.level(),
             age_of: options.age_of,
             id: options.id.clone(),
             ..Options::default()

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_sql::catalog::{DESCRIPTOR_LEVEL, Table};
+use quorate_levels::Feature;
+use quorate_sql::catalog::Table;
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::storage::{Placement, StoredRow};
@@ -25,7 +26,7 @@ impl SessionTransaction {
     /// Whether each entry has exactly one set. Entries of duplicated tables and moving slots need a two-phase commit.
     pub(super) fn has_plain_routing(&self, table: &Table) -> bool {
         let map = &self.known.map;
-        self.database.feature_level() >= DESCRIPTOR_LEVEL
+        self.database.feature_level() >= Feature::Descriptors.level()
             && Placement::of_all(table) == Placement::AllSlots
             && map.closed.is_empty()
             && map.slots().all(|(slot, _)| map.target(slot).is_none())

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_sql::catalog::{Catalog, DESCRIPTOR_LEVEL, oids};
+use quorate_levels::Feature;
+use quorate_sql::catalog::{Catalog, oids};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{Extents, current_catalog};
 use quorate_txn::coordinator::{LockLimit, Locking, TxnError};
@@ -48,7 +49,7 @@ impl SessionTransaction {
     /// See [`quorate_sql::storage::Transaction::lock_catalog`].
     pub(super) async fn begin_ddl(&mut self, objects: &[u32]) -> Result<(), Error> {
         if self.altered.is_none() {
-            self.ddl.merges = self.queues && self.database.feature_level() >= DESCRIPTOR_LEVEL;
+            self.ddl.merges = self.queues && self.database.feature_level() >= Feature::Descriptors.level();
         }
         if !self.ddl.merges {
             current_catalog(self).await?;
@@ -186,7 +187,7 @@ impl SessionTransaction {
     /// Below feature level 3.
     async fn write_at_once(&mut self, rows: &EncodedRows) -> Result<(), Error> {
         let upgraded = || Error::retry("the grid was upgraded during the transaction");
-        if self.database.feature_level() >= DESCRIPTOR_LEVEL {
+        if self.database.feature_level() >= Feature::Descriptors.level() {
             return Err(upgraded());
         }
         if self.altered.is_none() {

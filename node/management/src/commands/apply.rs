@@ -21,10 +21,11 @@ mod report;
 mod roles;
 mod topology;
 
+use quorate_levels::Feature;
+
 use super::command::{Command, Reply};
 use super::refusal::Refused;
 use super::validation::require;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{Grid, Model};
 
 impl Model {
@@ -52,7 +53,7 @@ impl Model {
             Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
             Command::CreateDatabase { name, replica_sets, isolation, .. } => {
                 if isolation.is_some() {
-                    require("An isolation level for a database", GENERATIONS_LEVEL, self.level)?;
+                    require("An isolation level for a database", Feature::IsolationLevels.level(), self.level)?;
                 }
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
                 self.database_mut(number).isolation = *isolation;

@@ -2,6 +2,7 @@
 //!
 //! A command carries all its inputs, including times and identities, so that every replica applies it identically.
 
+use quorate_levels::{FIRST_LEVEL, Feature, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -9,7 +10,7 @@ use super::topology::Change;
 use super::{backup, databases, distribution, durability, keys, roles};
 use crate::model::disconnect::DisconnectMode;
 use crate::model::encoding::{DecodeError, decode, encode};
-use crate::model::level::{FIRST_LEVEL, FeatureLevel, GENERATIONS_LEVEL, first_level, is_first_level};
+use crate::model::level::{first_level, is_first_level};
 use crate::model::lifecycle::Status;
 use crate::model::managers::Memberships;
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, InstanceSpec, Location, Millis, Model};
@@ -349,7 +350,7 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
-            Self::Databases { .. } => crate::model::level::DATABASES_LEVEL,
+            Self::Databases { .. } => Feature::SqlDatabases.level(),
             Self::Topology { .. }
             | Self::Distribute { .. }
             | Self::Backup { .. }
@@ -360,7 +361,7 @@ impl Command {
             | Self::Relocate { .. }
             | Self::AddManager { .. }
             | Self::RemoveManager { .. }
-            | Self::SeatsTaken { .. } => GENERATIONS_LEVEL,
+            | Self::SeatsTaken { .. } => Feature::ManagementGenerations.level(),
             Self::BeginEra { model, .. } => model.level,
             _ => FIRST_LEVEL,
         }

@@ -2,12 +2,12 @@
 //!
 //! A refusal is deterministic and leaves the model unchanged.
 
+use quorate_levels::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::managers::ManagerError;
 use super::{backup, distribution, durability, roles};
-use crate::model::level::FeatureLevel;
 use crate::model::{ElementNumber, InstanceNumber};
 
 /// Why a command was refused. The texts are the operators' messages.

@@ -1,8 +1,9 @@
 //! Checks of the names, feature levels and declarations in commands.
 
+use quorate_levels::FeatureLevel;
+
 use super::refusal::Refused;
 use crate::model::blueprint::{DeclaredInstance, Hosts};
-use crate::model::level::FeatureLevel;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Instance, Model, NAME_BYTES_MAX};
 

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::database::Database;
 use super::encoding::{self, DecodeError};
 use super::ids::{DatabaseNumber, Millis};
-use super::level::GRID_BACKUP_LEVEL;
 use super::lifecycle::Target;
 use super::options::{Isolation, Options};
 use super::roles::Role;
@@ -82,7 +82,7 @@ impl GridDescriptor {
     /// Describes the grid for the backups of `database`. `None` below the feature level of descriptions.
     #[must_use]
     pub fn of(model: &Model, database: DatabaseNumber, has_passwords: bool, now: Millis) -> Option<Self> {
-        let grid = model.grid.as_ref().filter(|_| model.level >= GRID_BACKUP_LEVEL)?;
+        let grid = model.grid.as_ref().filter(|_| model.level >= Feature::GridBackups.level())?;
         let mut roles = model.roles.all.clone();
         if !has_passwords {
             roles.values_mut().for_each(|role| role.verifier = None);
@@ -103,7 +103,7 @@ impl GridDescriptor {
     /// The on-disk format.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        encoding::encode(GRID_BACKUP_LEVEL, self)
+        encoding::encode(Feature::GridBackups.level(), self)
     }
 
     /// Reads the result of [`GridDescriptor::encode`].

@@ -2,14 +2,11 @@
 //!
 //! The version is the feature level that a reader needs. An unknown version is an error, and the replica must stop.
 
+use quorate_levels::{FIRST_LEVEL, FeatureLevel, NEWEST_LEVEL};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::level::{FIRST_LEVEL, FeatureLevel};
 use super::state::Model;
-
-/// The newest version that is understood here.
-pub const NEWEST: FeatureLevel = 3;
 
 /// Bytes that cannot be understood.
 #[derive(Debug, Error)]
@@ -24,7 +21,7 @@ pub enum DecodeError {
     },
     /// Written by another version of the product.
     #[error(
-        "management {what} has format {found}, but this version reads formats up to {NEWEST}: start the newer version that wrote it"
+        "management {what} has format {found}, but this version reads formats up to {NEWEST_LEVEL}: start the newer version that wrote it"
     )]
     Version {
         /// `state` or `command`.
@@ -58,7 +55,7 @@ pub(crate) fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[
     let damaged = |source| DecodeError::Damaged { what, source };
     // The version first: a newer body need not fit our types.
     let Format { format } = serde_json::from_slice(bytes).map_err(damaged)?;
-    if !(FIRST_LEVEL..=NEWEST).contains(&format) {
+    if !(FIRST_LEVEL..=NEWEST_LEVEL).contains(&format) {
         return Err(DecodeError::Version { what, found: format });
     }
     Ok(serde_json::from_slice::<Read<T>>(bytes).map_err(damaged)?.body)
@@ -96,7 +93,7 @@ mod tests {
         let text = String::from_utf8(testing::a1_open().encode()).expect("JSON is UTF-8").replacen(":1,", ":7,", 1);
         let error = Model::decode(text.as_bytes()).expect_err("format 7 is unknown");
         assert!(matches!(error, DecodeError::Version { what: "state", found: 7 }), "{error}");
-        assert!(error.to_string().contains(&format!("formats up to {NEWEST}")), "{error}");
+        assert!(error.to_string().contains(&format!("formats up to {NEWEST_LEVEL}")), "{error}");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_levels::{FIRST_LEVEL, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -9,7 +10,7 @@ use super::database::{Database, Element, ReplicaSet, WITNESSED};
 use super::generation::{Generation, Position};
 use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
 use super::instance::Instance;
-use super::level::{FIRST_LEVEL, FeatureLevel, first_level, is_first_level};
+use super::level::{first_level, is_first_level};
 use super::lifecycle::Target;
 use super::managers::{Membership, Memberships};
 use super::options::Failures;

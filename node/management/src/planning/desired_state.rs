@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use quorate_levels::{Feature, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -12,16 +13,13 @@ use crate::model::disconnect::DisconnectMode;
 use crate::model::distribution::Succession;
 use crate::model::durability::Phase;
 use crate::model::generation::{Generation, Position};
-use crate::model::level::{DATABASES_LEVEL, FeatureLevel, GENERATIONS_LEVEL, first_level};
+use crate::model::level::first_level;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::moves::{MemberPlace, Move, Outcome};
 use crate::model::options::Options;
 use crate::model::{
     DatabaseNumber, DistributionMap, ElementNumber, ID_BITS, Instance, InstanceNumber, Model, ReplicaSet, SetId,
 };
-
-/// The feature level from which all gateways know [`SetDirectory::tolerated_full_disks`].
-const TOLERATED_FULL_DISKS_LEVEL: u32 = 3;
 
 /// Everything that one instance is told.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -258,7 +256,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement>
                 members: set.map_or_else(Vec::new, |set| places(model, &set.members)),
                 preferred_leader: set.map_or(0, |set| set.preferred_leader),
                 recorded: element.status,
-                steering: (model.level >= GENERATIONS_LEVEL).then(|| MembershipPlan {
+                steering: (model.level >= Feature::TopologyChanges.level()).then(|| MembershipPlan {
                     moving: set.and_then(|set| set.moving.clone()),
                     paused: model.topology.paused,
                     bandwidth: match &database.distribution {
@@ -298,7 +296,8 @@ pub fn orders(model: &Model, instance: InstanceNumber) -> Option<DesiredState> {
         instances: model.instances.values().map(|instance| peer(model, instance)).collect(),
         databases: directory(model, instance),
         elements: reconcile(model, instance),
-        model: (model.level >= GENERATIONS_LEVEL).then(|| Box::new(Model { events: VecDeque::new(), ..model.clone() })),
+        model: (model.level >= Feature::ManagementGenerations.level())
+            .then(|| Box::new(Model { events: VecDeque::new(), ..model.clone() })),
     })
 }
 
@@ -350,7 +349,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
             lineage: database.backups.lineage,
             isolation: database.isolation,
             options: database.options.clone(),
-            is_hidden: model.level >= DATABASES_LEVEL && database.is_hidden(),
+            is_hidden: model.level >= Feature::SqlDatabases.level() && database.is_hidden(),
             durability: (!database.durability.is_untouched()).then(|| DesiredDurability {
                 phase: database.durability.phase,
                 since: database.durability.since,
@@ -382,7 +381,7 @@ pub(crate) fn tolerated_full_disks(model: &Model, set: &ReplicaSet) -> Vec<Insta
     let instance = |place: &MemberPlace| model.instances.get(&place.instance);
     let copies = members.iter().filter(|place| !model.elements[&place.element].witness).filter_map(instance);
     let with_room = copies.filter(|instance| instance.up && !instance.is_short_of_room).count();
-    if model.level < TOLERATED_FULL_DISKS_LEVEL || set.moving.is_some() || with_room * 2 <= members.len() {
+    if model.level < Feature::ToleratedFullDisks.level() || set.moving.is_some() || with_room * 2 <= members.len() {
         return Vec::new();
     }
     members.iter().filter_map(instance).filter(|it| it.is_short_of_room).map(|it| it.number).collect()

@@ -1,12 +1,12 @@
 //! Turns the heartbeat of an instance into commands. A heartbeat without changes needs no log entry.
 
+use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::durability::Change;
 use crate::commands::keys;
 use crate::commands::{Command, ElementReport};
 use crate::model::durability::Attempt;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{DatabaseNumber, InstanceNumber, Millis, Model};
 
 impl Model {
@@ -14,7 +14,7 @@ impl Model {
     #[must_use]
     pub fn news_of_key(&self, instance: InstanceNumber, key: &str) -> Option<keys::Change> {
         let is_news = self.instances.contains_key(&instance) && self.keys.present(instance) != Some(key);
-        (is_news && self.level >= GENERATIONS_LEVEL && !self.refused_keys().contains(key))
+        (is_news && self.level >= Feature::CertificateRevocation.level() && !self.refused_keys().contains(key))
             .then(|| keys::Change::Used(instance, key.to_owned()))
     }
 
@@ -23,7 +23,7 @@ impl Model {
     pub fn news(&self, report: &InstanceReport, now: Millis) -> Vec<Command> {
         let Some(instance) = self.instances.get(&report.instance) else { return Vec::new() };
         let mut commands = Vec::new();
-        let start = report.start.filter(|_| self.level >= 2);
+        let start = report.start.filter(|_| self.level >= Feature::InstanceReports.level());
         let is_unrecorded = start.is_some() && instance.start.is_none() && report.incarnation == instance.incarnation;
         if !instance.up || report.incarnation > instance.incarnation || is_unrecorded {
             commands.push(Command::InstanceUp {
@@ -34,7 +34,10 @@ impl Model {
             });
         }
         let is_short = report.is_short_of_room;
-        if self.level >= 2 && report.incarnation >= instance.incarnation && is_short != instance.is_short_of_room {
+        if self.level >= Feature::InstanceReports.level()
+            && report.incarnation >= instance.incarnation
+            && is_short != instance.is_short_of_room
+        {
             commands.push(Command::InstanceRoom { instance: report.instance, is_short, at_ms: now });
         }
         let elements: Vec<ElementReport> =
@@ -58,7 +61,8 @@ impl Model {
         address: Option<&String>,
         now: Millis,
     ) -> Option<Command> {
-        let is_news = self.level >= 2 && self.instances.get(&instance)?.supervisor.as_ref() != address;
+        let is_news = self.level >= Feature::InstanceReports.level()
+            && self.instances.get(&instance)?.supervisor.as_ref() != address;
         is_news.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
     }
 

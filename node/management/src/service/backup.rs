@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
@@ -13,7 +14,6 @@ use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::backup::{BackupLocation, BackupRequest, CompletedBackup, Job, JobKind, Progress, State};
-use crate::model::level::{GENERATIONS_LEVEL, GRID_BACKUP_LEVEL};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Model};
 
@@ -69,9 +69,9 @@ impl<P: Port> AdminService<P> {
     }
 
     async fn start(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
-        require("A backup", GENERATIONS_LEVEL, model.level)?;
+        require("A backup", Feature::Backups.level(), model.level)?;
         if asked.with_passwords {
-            require("Saving passwords in a backup", GRID_BACKUP_LEVEL, model.level)?;
+            require("Saving passwords in a backup", Feature::GridBackups.level(), model.level)?;
         }
         let name = &asked.database;
         let place = place(asked.location.as_deref().unwrap_or_default(), name, asked.key_file.as_ref())?;

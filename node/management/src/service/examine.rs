@@ -4,11 +4,11 @@
 //! The commands can be pasted into a shell, and lead to a group whose members are all up. None starts a process on
 //! another machine; a comment says so where that is the better remedy.
 
+use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::survey::{Survey, SurveyResponse, SurveyedInstance};
 use crate::model::Millis;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::managers::{MANAGERS_MAX, Stage, manager_count_warning};
 
 const STANDBY_DOWN: &str = "Active management instance is up, but standby is down";
@@ -192,7 +192,7 @@ impl<'a> Advice<'a> {
                 down.names().0
             ));
         }
-        let possible = self.survey.level >= GENERATIONS_LEVEL;
+        let possible = self.survey.level >= Feature::ManagementGenerations.level();
         self.commands.push(match possible {
             true => "# Nothing else is needed then. Run the following only if they are permanently lost:".to_owned(),
             false => "# There is no other way until the upgrade of this grid is finalized".to_owned(),

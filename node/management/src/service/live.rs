@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::level::FeatureLevel;
+use quorate_levels::FeatureLevel;
+
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SetId};
 
 /// Why an instance counts as gone although its process is there.

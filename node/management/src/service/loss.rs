@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
+use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::{AdminService, loaded};
@@ -16,7 +17,6 @@ use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, durability};
 use crate::model::durability::Phase;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
 
 /// How long the copies are waited for when a database goes back: so many looks, each after this.
@@ -112,7 +112,7 @@ impl<P: Port> AdminService<P> {
     pub(super) async fn revive(&self, wish: &pb::DbReviveRequest) -> Result<pb::DbDistributeReply, PortError> {
         let _one_at_a_time = self.sparing.lock().await;
         let (name, (model, _)) = (&wish.database, self.as_it_is().await?);
-        require("dbRevive", GENERATIONS_LEVEL, model.level)?;
+        require("dbRevive", Feature::ReplicaSetLoss.level(), model.level)?;
         let database = loaded(&model, name)?;
         if model.can_go_back_to_epoch(database) {
             return self.go_back(&model, database, &wish.confirmed).await;

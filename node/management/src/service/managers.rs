@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorate_levels::Feature;
 use quorate_proto::admin::{self as pb, AdminClient};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -16,7 +17,6 @@ use super::survey::{Survey, SurveyedInstance};
 use crate::commands::managers::ManagerError;
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, Reply};
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::managers::{Stage, manager_count_warning};
 use crate::model::{Instance, Model};
 
@@ -162,7 +162,7 @@ impl<P: Port> AdminService<P> {
         if let Some(sign) = survey.evidence_of_majority() {
             return Err(ManagerError::NotLost(sign).into());
         }
-        require("mgmtActiveStart", GENERATIONS_LEVEL, survey.level)?;
+        require("mgmtActiveStart", Feature::ManagementGenerations.level(), survey.level)?;
         if !force {
             return Err(ManagerError::Unforced(survey.stakes()).into());
         }

@@ -1,6 +1,7 @@
 //! `dbRestore` and `gridRestore`: selects backups, and starts the jobs that restore them.
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
@@ -12,7 +13,6 @@ use crate::commands::validation::{check_name, require};
 use crate::commands::{Command, Refused, databases};
 use crate::model::backup::{BackupLocation, BackupRequest, JobKind, Origin};
 use crate::model::descriptor::GridDescriptor;
-use crate::model::level::{GENERATIONS_LEVEL, GRID_BACKUP_LEVEL};
 use crate::model::roles::Secret;
 use crate::model::{Database, Millis, Model};
 use crate::planning::grid_restore::{Folder, Plan};
@@ -68,7 +68,7 @@ impl<P: Port> AdminService<P> {
             let stored = self.port.stored(&place).await.map_err(unusable)?;
             return Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() });
         }
-        require("A restore", GENERATIONS_LEVEL, model.level)?;
+        require("A restore", Feature::Backups.level(), model.level)?;
         let name = asked.new_name.as_ref().unwrap_or(&asked.database);
         let begun = model.database(name).and_then(|database| database.backups.incomplete());
         // A repetition continues with the backup that was the latest then.
@@ -94,7 +94,7 @@ impl<P: Port> AdminService<P> {
                 lineage: origin.lineage,
                 replica_sets: asked.replica_sets.or(Some(origin.replica_sets)),
                 locale: origin.locale,
-                isolation: isolation.filter(|_| model.level >= GRID_BACKUP_LEVEL),
+                isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
             let command = Command::Backup { name: name.clone(), change: change.clone(), at_ms: 0 };
             check_placement(&*self.port.read().await?, &command)?;
@@ -162,7 +162,7 @@ impl<P: Port> AdminService<P> {
     }
 
     pub(super) async fn restore_grid(&self, asked: &pb::GridRestoreRequest) -> Result<pb::GridRestoreReply, PortError> {
-        require("gridRestore", GRID_BACKUP_LEVEL, self.port.read().await?.level)?;
+        require("gridRestore", Feature::GridBackups.level(), self.port.read().await?.level)?;
         let mut names = self.database_folders(&asked.location).await?;
         names.retain(|name| !asked.skip.contains(name));
         let reads = futures::stream::iter(names).map(|name| self.read_folder(asked, name));

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use quorate_levels::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
 use crate::model::generation::Position;
-use crate::model::level::FeatureLevel;
 use crate::model::managers::Stage;
 use crate::model::{InstanceNumber, Millis};
 

@@ -3,11 +3,11 @@
 //! An upgrade can be finalized once every running instance supports a higher feature level. After that, peers refuse
 //! binaries that do not.
 
+use quorate_levels::{FIRST_LEVEL, FeatureLevel};
 use quorate_proto::admin as pb;
 
 use super::live::LiveView;
 use crate::commands::Refused;
-use crate::model::level::{FIRST_LEVEL, FeatureLevel};
 use crate::model::{Instance, Model};
 
 /// The level to which the grid can be raised now; `None` if it works at the newest one that any instance knows.
@@ -79,9 +79,11 @@ fn is_up(instance: &Instance, live: &LiveView) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_levels::NEWEST_LEVEL;
+
     use super::*;
     use crate::commands::{Command, Reply};
-    use crate::model::encoding::{DecodeError, NEWEST};
+    use crate::model::encoding::DecodeError;
     use crate::service::live::Unreachable;
     use crate::testing::{self, THEN};
 
@@ -142,7 +144,7 @@ mod tests {
         testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: THEN });
         assert!(text(model.encode()).starts_with(r#"{"format":2,"#));
         assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
-        let finalize = Command::FinalizeUpgrade { level: NEWEST + 1, at_ms: THEN }.encode();
+        let finalize = Command::FinalizeUpgrade { level: NEWEST_LEVEL + 1, at_ms: THEN }.encode();
         assert!(matches!(Command::decode(&finalize), Err(DecodeError::Version { .. })), "a later version's");
     }
 

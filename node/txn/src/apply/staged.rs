@@ -7,11 +7,11 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::{Applier, Effect, Fatal, Publish, next_key};
 use crate::command::Applied;
 use crate::protocol::{Span, TxnId, is_system_key};
-use crate::store::LEVEL_OF_BACKLOG;
 use crate::store::backlog::Leftover;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{self, LoggedWrite, StagedRecord, VersionHead};
@@ -115,7 +115,7 @@ impl Applier<'_> {
 
     /// Leaves a transaction's staged writes to the backlog; where there is none, works them off.
     fn leave(&mut self, txn: TxnId, mut left: Leftover) -> Result<(), Fatal> {
-        if self.replicated.level >= LEVEL_OF_BACKLOG {
+        if self.replicated.level >= Feature::DeferredInstall.level() {
             self.batch.put_leftover(txn, Some(&left));
             self.replicated.backlog.insert(txn, left);
         } else {

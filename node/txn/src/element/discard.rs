@@ -7,15 +7,16 @@ use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::ReplicaSet;
 use super::state::State;
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
 use crate::protocol::{Failure, Standing};
+use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, Reclaim};
 use crate::store::record;
-use crate::store::{LEVEL_OF_EPOCHS, StoreError};
 
 /// So much of staged writes that are over may stay on disk.
 const SPENT_BYTES_MAX: u64 = 1 << 20;
@@ -62,7 +63,7 @@ impl ReplicaSet {
     pub async fn discard(&self, since: Timestamp, ranges: Vec<Range<Bytes>>) -> Result<bool, Failure> {
         let proposal = {
             let mut state = self.leading_state()?;
-            let is_ready = state.level >= LEVEL_OF_EPOCHS;
+            let is_ready = state.level >= Feature::Epochs.level();
             let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
             let at = leader.assign(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, Command::Discard { since, ranges }, None)

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::ReplicaSet;
 use super::journal::Suspects;
@@ -14,7 +15,6 @@ use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
 use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, Failure, Refusal, Selection, Standing};
-use crate::store::LEVEL_OF_EPOCHS;
 use crate::store::changes::Comparison;
 
 /// How long a transaction that an epoch may contain is waited for before it is called blocked.
@@ -69,7 +69,7 @@ impl ReplicaSet {
         };
         let proposal = {
             let mut state = self.leading_state()?;
-            let is_ready = state.level >= LEVEL_OF_EPOCHS;
+            let is_ready = state.level >= Feature::Epochs.level();
             let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
             let at = leader.assign(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, command, None)

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use quorate_levels::Feature;
 
 use super::doubt::decide;
 use super::read::check_reasonable;
@@ -19,9 +20,9 @@ use super::{AppliedEntry, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Command, Logged};
 use crate::protocol::{Failure, Operation, Outcome, Reply, SetId, TxnId, TxnStatus, heir};
+use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{LoggedWrite, VersionHead};
-use crate::store::{LEVEL_OF_LOSSES, StoreError};
 use crate::traits::ReplicaLog;
 
 /// What a copy would bring to a set that is founded from it.
@@ -98,7 +99,7 @@ impl ReplicaSet {
         if known.len() <= state.successions.len() {
             return false;
         }
-        if state.level >= LEVEL_OF_LOSSES
+        if state.level >= Feature::ReplicaSetLoss.level()
             && let Some(leader) = &mut state.leader
             && leader.succeeded.is_none_or(|at| now >= at + self.options.doubt_patience)
         {
@@ -157,7 +158,7 @@ impl ReplicaSet {
             let state = self.leading_state()?;
             let term = state.leader.as_ref().map(|leader| leader.term);
             let oldest = state.prepared.values().map(|prepared| prepared.at).min();
-            let is_ready = state.successions.len() >= view && state.level >= LEVEL_OF_LOSSES;
+            let is_ready = state.successions.len() >= view && state.level >= Feature::ReplicaSetLoss.level();
             (term.filter(|_| is_ready).ok_or(Failure::Unknown)?, Reply::Undecided { oldest, logged: state.logged })
         };
         self.prove(term).await.map(|()| reply)
@@ -168,7 +169,7 @@ impl ReplicaSet {
         check_reasonable(up_to)?;
         let proposal = {
             let mut state = self.leading_state()?;
-            let frees_any = state.level >= LEVEL_OF_LOSSES && state.released < up_to.min(state.written);
+            let frees_any = state.level >= Feature::ReplicaSetLoss.level() && state.released < up_to.min(state.written);
             let Some(leader) = state.leader.as_mut().filter(|_| frees_any) else { return Ok(Reply::Done) };
             let at = leader.assign(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, Command::Release { up_to }, None)

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::locks::OUTCOME_PATIENCE;
 use super::proof::Proof;
@@ -28,9 +29,6 @@ pub(super) const LOG_PATIENCE: Duration = Duration::from_secs(10);
 /// After a rest the horizon lies in the past. A new snapshot is no older than this, half the default `garbage_age`: the threshold could pass it
 /// before its gateway has said that it is open.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(5);
-
-/// The feature level from which gateways know [`UNSETTLED`].
-const LEVEL_OF_UNSETTLED: u32 = 2;
 
 /// A snapshot that is safe in a term.
 #[derive(Clone, Copy, Debug)]
@@ -163,7 +161,9 @@ impl ReplicaSet {
             })
         };
         // Staged writes are no claims.
-        let may_tell = state.level >= LEVEL_OF_UNSETTLED && state.staged.is_empty() && leader.flight_staged.is_empty();
+        let may_tell = state.level >= Feature::UnsettledReads.level()
+            && state.staged.is_empty()
+            && leader.flight_staged.is_empty();
         may_tell && (self.options.breaks.at_rest || !spans.iter().chain([&SYSTEM_ROWS]).any(is_claimed))
     }
 

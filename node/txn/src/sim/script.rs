@@ -45,6 +45,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use goldenscript::{Command, Runner};
+use quorate_levels::NEWEST_LEVEL;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -292,7 +293,7 @@ impl Script {
             "beside" => self.local_seat = Some(next()?.parse()?),
             "upgrade" => {
                 let set = self.set(&next()?)?;
-                set.element(set.leader()).raise_level(crate::STORE_VERSION);
+                set.element(set.leader()).raise_level(NEWEST_LEVEL);
             }
             "flush" => {
                 let set = Arc::clone(self.set(&next()?)?);

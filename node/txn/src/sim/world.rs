@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_levels::NEWEST_LEVEL;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -20,8 +21,8 @@ use crate::command::{Applied, Command, Logged};
 use crate::coordinator::{self, Coordinator};
 use crate::element::{self, ReplicaSet};
 use crate::protocol::{GatewayId, Operation, Outcome, Reply, Request, Sender, SetId, TxnId};
+use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
-use crate::store::{STORE_VERSION, StoreLocation};
 
 /// Keys of one set.
 pub(crate) const KEYS_A_SET: usize = 2;
@@ -496,7 +497,7 @@ impl World {
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
                 let is_new = wants_backlog || (self.has(Feature::Locks) && self.has(Feature::Follower));
                 if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || is_new {
-                    set.element(seat).raise_level(STORE_VERSION);
+                    set.element(seat).raise_level(NEWEST_LEVEL);
                 }
                 set.element(seat).tick();
             }

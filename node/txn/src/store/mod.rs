@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_levels::{FIRST_LEVEL, NEWEST_LEVEL};
 
 use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
@@ -44,22 +45,6 @@ use thresholds::{DurableThresholds, Thresholds};
 
 /// First bytes of the value of `format` in `meta`.
 const MAGIC: &[u8; 8] = b"QUORELEM";
-
-/// The newest version of a store that is understood here. It is the feature level at which the log of the replica set is applied, and begins with
-/// [`FIRST_VERSION`].
-pub const STORE_VERSION: u32 = 3;
-
-/// Version of a store whose log has not said otherwise: that of the first released programs.
-const FIRST_VERSION: u32 = 1;
-
-/// The feature level from which sets can end, and outcomes are kept for that.
-pub(crate) const LEVEL_OF_LOSSES: u32 = 2;
-
-/// The feature level from which there are epochs.
-pub(crate) const LEVEL_OF_EPOCHS: u32 = 2;
-
-/// The feature level from which staged writes are installed after their outcome.
-pub(crate) const LEVEL_OF_BACKLOG: u32 = 2;
 
 const KEY_FORMAT: &[u8] = b"format";
 const KEY_RAFT_STATE: &[u8] = b"raft_state";
@@ -87,7 +72,7 @@ pub enum StoreError {
         cause: String,
     },
     /// The store was written by another version.
-    #[error("the element store {path} has format version {found}, this program reads versions up to {STORE_VERSION}")]
+    #[error("the element store {path} has format version {found}, this program reads versions up to {NEWEST_LEVEL}")]
     Version {
         /// The directory.
         path: PathBuf,
@@ -253,7 +238,7 @@ impl Store {
             return Err(foreign("its format record is not ours"));
         }
         let version = u32::from_be_bytes(version.try_into().map_err(|_| foreign("its format record is cut"))?);
-        if !(FIRST_VERSION..=STORE_VERSION).contains(&version) {
+        if !(FIRST_LEVEL..=NEWEST_LEVEL).contains(&version) {
             return Err(StoreError::Version { path: self.path.clone(), found: version });
         }
         Ok(version)
@@ -393,7 +378,7 @@ impl Store {
 
 fn new_store() -> Batch {
     let mut batch = Batch::default();
-    batch.put_format(FIRST_VERSION);
+    batch.put_format(FIRST_LEVEL);
     batch
 }
 

@@ -8,14 +8,12 @@ mod positional;
 
 use std::sync::Arc;
 
+use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{DatabaseAcl, Extension, Routine, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids};
 use crate::error::Error;
 use positional::{take, write};
-
-/// The feature level of descriptors, and so of schemas and comments.
-pub const DESCRIPTOR_LEVEL: u32 = 3;
 
 const TABLE: u8 = 1;
 /// As [`TABLE`], followed by what serde skips there.
@@ -144,7 +142,7 @@ impl Description {
         }
     }
 
-    /// The feature in it that the formats below [`DESCRIPTOR_LEVEL`] cannot store, for the refusal.
+    /// The feature in it that the formats below [`Feature::Descriptors`] cannot store, for the refusal.
     pub fn feature_of_level_3(&self) -> Option<&'static str> {
         let (schema, comments) = match self {
             Description::Table(table) => (&table.schema, &table.comments),
@@ -175,7 +173,7 @@ impl Description {
 
     /// The stored form in a grid at this feature level. It never loses content, so it may need a higher level.
     pub fn encode(&self, level: u32) -> Vec<u8> {
-        let is_positional = level < DESCRIPTOR_LEVEL && self.feature_of_level_3().is_none();
+        let is_positional = level < Feature::Descriptors.level() && self.feature_of_level_3().is_none();
         match self {
             Description::Table(table) if is_positional => positional::encode_table(table),
             Description::Sequence(sequence) if is_positional => positional::encode_sequence(sequence),

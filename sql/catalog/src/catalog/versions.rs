@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{
-    Catalog, DESCRIPTOR_LEVEL, DatabaseAcl, Description, NameRow, Object, Schema, Table, TableStatistics, oids,
-};
+use quorate_levels::Feature;
+
+use super::{Catalog, DatabaseAcl, Description, NameRow, Object, Schema, Table, TableStatistics, oids};
 use crate::parse::ddl::RelationKind;
 
 static STAMPS: AtomicU64 = AtomicU64::new(1);
@@ -149,7 +149,8 @@ impl Catalog {
 
     /// The ids of the stored rows that differ from those of `older`.
     pub fn changed_since<'a>(&'a self, older: &'a Catalog) -> impl Iterator<Item = u32> + 'a {
-        let stored = |catalog: &Catalog, id| catalog.description(id).map(|row| row.encode(DESCRIPTOR_LEVEL));
+        let stored =
+            |catalog: &Catalog, id| catalog.description(id).map(|row| row.encode(Feature::Descriptors.level()));
         self.edited_since(older).into_iter().filter(move |id| stored(self, *id) != stored(older, *id))
     }
 
@@ -346,7 +347,7 @@ mod tests {
             }
             for id in edited.changed_since(&gateway) {
                 match edited.description(id) {
-                    Some(row) => rows.insert(id, row.encode(DESCRIPTOR_LEVEL)),
+                    Some(row) => rows.insert(id, row.encode(Feature::Descriptors.level())),
                     None => rows.remove(&id),
                 };
             }

@@ -13,9 +13,6 @@ use crate::databases::DatabaseInfo;
 use crate::error::Error;
 use crate::parse::database::DatabaseOptions;
 
-/// The feature level of CREATE DATABASE and of the CREATEDB attribute.
-pub const DATABASES_LEVEL: u32 = 3;
-
 /// A database to create.
 #[derive(Clone, Debug)]
 pub struct NewDatabase {

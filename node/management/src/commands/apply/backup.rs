@@ -1,11 +1,12 @@
 //! Starts, controls and finishes backup and restore jobs.
 
+use quorate_levels::Feature;
+
 use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
 use crate::model::backup::{BackupRequest, Backups, CompletedBackup, Job, JobKind, State};
-use crate::model::level::{DATABASES_LEVEL, GENERATIONS_LEVEL, GRID_BACKUP_LEVEL};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Millis, Model};
 
@@ -14,13 +15,15 @@ const JOBS_MAX: usize = 16;
 
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("A backup", GENERATIONS_LEVEL, self.level)?;
+        require("A backup", Feature::Backups.level(), self.level)?;
         if let Change::Create { lineage, replica_sets, locale, isolation, .. } = change {
             if !locale.is_default() {
-                require("A database with a locale of its own", DATABASES_LEVEL, self.level)?;
+                require("A database with a locale of its own", Feature::SqlDatabases.level(), self.level)?;
             }
             // A restore often follows the loss of instances.
-            if self.level < GRID_BACKUP_LEVEL || self.create_database_on(|it| it.up, name, *replica_sets, at).is_err() {
+            if self.level < Feature::GridBackups.level()
+                || self.create_database_on(|it| it.up, name, *replica_sets, at).is_err()
+            {
                 self.create_database(name, *replica_sets, at)?;
             }
             let number = self.existing(name)?.number;
@@ -33,13 +36,15 @@ impl Model {
         let before = database.backups.clone();
         let text = match change {
             Change::Create { wish, .. } => Some(start(database, wish, run, at)),
-            Change::Start(wish) => match continuous_job(database, wish).filter(|_| level >= GRID_BACKUP_LEVEL) {
-                Some(job) => {
-                    (job.run, job.begins_full, job.failure) = (run, true, None);
-                    Some(format!("the continuous backup to {} takes a full backup", wish.place.location))
+            Change::Start(wish) => {
+                match continuous_job(database, wish).filter(|_| level >= Feature::GridBackups.level()) {
+                    Some(job) => {
+                        (job.run, job.begins_full, job.failure) = (run, true, None);
+                        Some(format!("the continuous backup to {} takes a full backup", wish.place.location))
+                    }
+                    None => may_start(database, wish)?.then(|| start(database, wish, run, at)),
                 }
-                None => may_start(database, wish)?.then(|| start(database, wish, run, at)),
-            },
+            }
             Change::Failing { run, failure } => {
                 let job = database.backups.jobs.iter_mut().find(|job| job.run == *run && job.is_open());
                 job.into_iter().for_each(|job| job.failure.clone_from(failure));

@@ -9,11 +9,12 @@
 //! between `Complete` and `Drop`, each of which is one log entry: a crash leaves it whole or gone. Every change is
 //! idempotent, because a gateway retries when it does not learn the outcome.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::databases::{Change, Definition};
 use crate::commands::refusal::Refused;
 use crate::commands::validation::{check_name, require};
-use crate::model::level::DATABASES_LEVEL;
 use crate::model::lifecycle::Target;
 use crate::model::options::{Creation, RequestId};
 use crate::model::{Database, DatabaseNumber, Millis, Model};
@@ -23,7 +24,7 @@ const FAILURES_MAX: usize = 32;
 
 impl Model {
     pub(crate) fn change_databases(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Managing databases with SQL", DATABASES_LEVEL, self.level)?;
+        require("Managing databases with SQL", Feature::SqlDatabases.level(), self.level)?;
         match change {
             Change::Create { request, definition, by } => self.begin_creation(*request, definition, by, at),
             Change::Claim { request, worker } => Ok(self.claim_creation(*request, *worker, at)),

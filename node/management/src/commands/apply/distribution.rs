@@ -12,6 +12,8 @@ mod resize;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::distribution::{Change, DistributionError, check_count};
 use crate::commands::durability;
@@ -20,7 +22,6 @@ use crate::commands::validation::require;
 use crate::model::distribution::{Goal, GoalOutcome, PendingChanges, Purpose, SetRemoval, Succession};
 use crate::model::durability::Phase;
 use crate::model::history::Orphans;
-use crate::model::level::{GENERATIONS_LEVEL, HISTORY_LEVEL};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::{Database, DatabaseNumber, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
 
@@ -50,7 +51,7 @@ impl Database {
 
 impl Model {
     pub(crate) fn distribute(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Changing the replica sets of a database", GENERATIONS_LEVEL, self.level)?;
+        require("Changing the replica sets of a database", Feature::Redistribution.level(), self.level)?;
         let number = self.existing(name)?.number;
         // On a copy, so that a refusal half way changes nothing.
         let mut next = self.clone();
@@ -138,7 +139,7 @@ impl Model {
 
     fn reach(&mut self, number: DatabaseNumber, version: u64, notes: &[String], at: Millis) -> String {
         let is_replacing = self.replacements(&self.databases[&number]).next().is_some();
-        let has_history = self.level >= HISTORY_LEVEL;
+        let has_history = self.level >= Feature::DistributionHistory.level();
         let database = self.database_mut(number);
         let Some(goal) = database.distribution.goal.take_if(|goal| goal.version == version && !is_replacing) else {
             return String::new();

@@ -1,11 +1,12 @@
 //! Changes the durability phase of a database, and rolls it back to an epoch.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::durability::{Change, DurabilityError};
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
 use crate::model::durability::{Durability, Phase};
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, DatabaseNumber, Millis, Model};
 
@@ -19,7 +20,7 @@ impl Model {
     }
 
     pub(crate) fn change_durability(&mut self, name: &str, change: Change, at: Millis) -> Result<Reply, Refused> {
-        require("Durability 0", GENERATIONS_LEVEL, self.level)?;
+        require("Durability 0", Feature::Epochs.level(), self.level)?;
         let database = self.existing(name)?;
         let (number, Durability { is_zero, phase, .. }) = (database.number, database.durability.clone());
         let text = match change {

@@ -1,11 +1,12 @@
 //! Bootstraps a new management generation from an existing model.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::managers::ManagerError;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
 use crate::model::generation::{GENERATIONS_MAX, Generation};
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::managers::Membership;
 use crate::model::{INSTANCES_MAX, InstanceNumber, Millis, Model};
 
@@ -18,7 +19,7 @@ impl Model {
     /// # Errors
     /// When older binaries may still be in the grid, the founder is none of its instances, or eras are used up.
     pub fn succession(&self, founder: InstanceNumber, at: Millis) -> Result<Self, Refused> {
-        require("mgmtActiveStart", GENERATIONS_LEVEL, self.level)?;
+        require("mgmtActiveStart", Feature::ManagementGenerations.level(), self.level)?;
         let name = self.instances.get(&founder).ok_or(Refused::NoInstanceNumber(founder))?.full_name();
         if self.era.number >= GENERATIONS_MAX {
             return Err(ManagerError::LastEra.into());

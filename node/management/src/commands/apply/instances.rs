@@ -1,10 +1,11 @@
 //! Creates the grid, registers instances and finalizes upgrades.
 
+use quorate_levels::{Feature, FeatureLevel};
+
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::{check_grid, check_name, require};
 use crate::model::database::WITNESSED;
-use crate::model::level::{FeatureLevel, GENERATIONS_LEVEL};
 use crate::model::{Grid, INSTANCES_MAX, Instance, InstanceNumber, InstanceSpec, Millis, Model};
 
 impl Model {
@@ -27,7 +28,7 @@ impl Model {
         }
         check_grid(&grid.name, grid.k)?;
         if grid.k as usize == WITNESSED {
-            require("k = 2", GENERATIONS_LEVEL, level)?;
+            require("k = 2", Feature::TopologyChanges.level(), level)?;
         }
         let at = grid.created_ms;
         // On a copy, so that a refusal half way changes nothing.
@@ -46,7 +47,7 @@ impl Model {
 
     /// Lets an instance into a grid that exists. Whatever its roles, only an operator makes it a manager.
     pub(super) fn admit(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
-        if self.level < GENERATIONS_LEVEL {
+        if self.level < Feature::TopologyChanges.level() {
             return self.register(spec, at);
         }
         // On a copy, so that a refusal half way changes nothing.

@@ -1,11 +1,12 @@
 //! Records the certificate keys of instances, and revocations.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::keys::Change;
 use crate::commands::refusal::Refused;
 use crate::commands::roles::AccessError;
 use crate::commands::validation::require;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{Millis, Model};
 
 /// Keys that are remembered of one instance, the newest: they travel with all orders.
@@ -13,7 +14,7 @@ const REMEMBERED: usize = 8;
 
 impl Model {
     pub(crate) fn change_keys(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Revoking a certificate", GENERATIONS_LEVEL, self.level)?;
+        require("Revoking a certificate", Feature::CertificateRevocation.level(), self.level)?;
         let text = match change {
             Change::Used(instance, key) => {
                 let known = self.instances.get(instance).ok_or_else(|| Refused::NoInstance(instance.to_string()))?;
@@ -45,7 +46,7 @@ mod tests {
 
     #[test]
     fn keys_go_with_the_last_instance_that_uses_them() {
-        let mut model = Model { level: GENERATIONS_LEVEL, ..grid(3, 1) };
+        let mut model = Model { level: Feature::CertificateRevocation.level(), ..grid(3, 1) };
         for (instance, key) in [(1, "own"), (2, "old"), (2, "shared"), (3, "shared")] {
             model.change_keys(&model.news_of_key(instance, key).unwrap(), 0).unwrap();
         }
@@ -59,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_password_proves_nothing_once_its_role_has_changed() {
-        let mut model = Model { level: GENERATIONS_LEVEL, ..grid(1, 1) };
+        let mut model = Model { level: Feature::CertificateRevocation.level(), ..grid(1, 1) };
         let change = |model: &mut Model, name: &str, role| {
             let (version, roles) = (model.roles.version, [(name.to_owned(), role)].into());
             model.change_roles(&roles::Change::Replace { version, roles, by: String::new() }, 0).unwrap();

@@ -1,5 +1,7 @@
 //! Creates, loads, opens, closes, unloads and destroys databases, and replaces their elements.
 
+use quorate_levels::{FIRST_LEVEL, Feature};
+
 use crate::commands::command::Reply;
 use crate::commands::distribution::DistributionError;
 use crate::commands::refusal::Refused;
@@ -8,7 +10,6 @@ use crate::model::backup::Backups;
 use crate::model::distribution::Distribution;
 use crate::model::durability::{Durability, Phase};
 use crate::model::layout::{default_layout, free_layout};
-use crate::model::level::{FIRST_LEVEL, GENERATIONS_LEVEL};
 use crate::model::lifecycle::{Status, Target};
 use crate::model::options::Options;
 use crate::model::{
@@ -290,7 +291,8 @@ impl Model {
         }
         let (database, set, post) = (old.database, old.set, old.post());
         let new = self.new_element(database, set, post, false, at);
-        self.elements.get_mut(&new).expect("it was just made").is_joining = self.level >= GENERATIONS_LEVEL;
+        self.elements.get_mut(&new).expect("it was just made").is_joining =
+            self.level >= Feature::TopologyChanges.level();
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
         set.substitute(number, new);
@@ -309,7 +311,7 @@ impl Model {
         }
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
-        let pins = self.level >= GENERATIONS_LEVEL && self.topology.pinned.insert(number);
+        let pins = self.level >= Feature::TopologyChanges.level() && self.topology.pinned.insert(number);
         if set.preferred_leader == number && !pins {
             return Ok(self.already());
         }

@@ -1,10 +1,11 @@
 //! Adds and removes management instances, one at a time.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::managers::ManagerError;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::managers::{MANAGERS_MAX, Membership, Memberships, Stage};
 use crate::model::{INSTANCES_MAX, InstanceNumber, Millis, Model};
 
@@ -18,7 +19,7 @@ impl Model {
         if seats.get(&number).is_some_and(|seat| seat.stage != Stage::Leaving) {
             return Ok(self.already());
         }
-        require("mgmtStandbyStart", GENERATIONS_LEVEL, self.level)?;
+        require("mgmtStandbyStart", Feature::ManagementGenerations.level(), self.level)?;
         if self.is_leaving(number) {
             return Err(Refused::Impossible(format!("instance {name} is being deleted")));
         }
@@ -37,7 +38,7 @@ impl Model {
         let Some(seat) = seats.remove(&number).filter(|seat| seat.stage != Stage::Leaving) else {
             return Ok(self.already());
         };
-        require("mgmtStandbyStop", GENERATIONS_LEVEL, self.level)?;
+        require("mgmtStandbyStop", Feature::ManagementGenerations.level(), self.level)?;
         self.check_no_membership_change(&seats)?;
         if seats.keys().filter(|other| self.instances[other].up).count() * 2 <= seats.len() {
             return Err(ManagerError::Needed(name).into());

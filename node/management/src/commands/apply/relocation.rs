@@ -2,10 +2,11 @@
 //!
 //! It says so in its reports until the model has it. Number, elements and membership stay.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::{check_name, require};
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::{InstanceNumber, Location, Millis, Model};
 
 impl Model {
@@ -19,7 +20,7 @@ impl Model {
         if spec == known.spec {
             return Ok(false);
         }
-        require("Moving an instance", GENERATIONS_LEVEL, self.level)?;
+        require("Moving an instance", Feature::TopologyChanges.level(), self.level)?;
         check_name("Host", &spec.host)?;
         let sets = |instance| {
             self.elements

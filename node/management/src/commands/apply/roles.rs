@@ -1,19 +1,17 @@
 //! Changes SQL roles, and turns on password authentication.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::roles::{AccessError, Change};
 use crate::commands::validation::require;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::roles::{ROLES_MAX, Role, Roles};
 use crate::model::{Millis, Model, NAME_BYTES_MAX};
 
-/// The feature level from which all instances know [`Roles::local_console_login`].
-const LOCAL_CONSOLE_LOGIN_LEVEL: u32 = 3;
-
 impl Model {
     pub(crate) fn change_roles(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("A role", GENERATIONS_LEVEL, self.level)?;
+        require("A role", Feature::Roles.level(), self.level)?;
         let mut roles = self.roles.clone();
         let text = match change {
             Change::Replace { version, .. } if *version != roles.version => return Err(AccessError::Outdated.into()),
@@ -35,7 +33,7 @@ impl Model {
                 let known = roles.all.get(superuser).cloned().unwrap_or(Role { inherits: true, ..Role::default() });
                 let verifier = Some(verifier.clone());
                 roles.put(superuser, Role { superuser: true, login: true, verifier, valid_until: None, ..known });
-                roles.local_console_login |= roles.seed.is_none() && self.level >= LOCAL_CONSOLE_LOGIN_LEVEL;
+                roles.local_console_login |= roles.seed.is_none() && self.level >= Feature::LocalConsoleLogin.level();
                 roles.seed.get_or_insert_with(|| seed.clone());
                 format!("password authentication is required; superuser {superuser:?} has a new password")
             }

@@ -4,12 +4,13 @@
 //! elements is *released*: it drains and stops. Once it is down, it has *departed*. Both steps are final, and its
 //! number is never reused.
 
+use quorate_levels::Feature;
+
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::topology::Change;
 use crate::commands::validation::{check_hosts, check_k, check_name, require};
 use crate::model::blueprint::{Blueprint, Version};
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::lifecycle::Status;
 use crate::model::topology::DesiredTopology;
 use crate::model::{Instance, InstanceNumber, InstanceSpec, Millis, Model};
@@ -19,7 +20,7 @@ const VERSIONS_KEPT: usize = 10;
 
 impl Model {
     pub(crate) fn change_topology(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Adding, removing and balancing instances", GENERATIONS_LEVEL, self.level)?;
+        require("Adding, removing and balancing instances", Feature::TopologyChanges.level(), self.level)?;
         let text = match change {
             Change::Draft(wishes) => {
                 self.check_topology(wishes)?;
@@ -114,7 +115,8 @@ impl Model {
     pub(crate) fn record_first_start(&mut self, number: InstanceNumber) {
         let instance = &self.instances[&number];
         self.topology.wanted.expected.remove(&instance.full_name());
-        self.topology.balancing |= self.level >= GENERATIONS_LEVEL && instance.spec.data && !self.databases.is_empty();
+        self.topology.balancing |=
+            self.level >= Feature::TopologyChanges.level() && instance.spec.data && !self.databases.is_empty();
     }
 
     fn write_off(&mut self, instance: InstanceNumber, at: Millis) -> Option<String> {

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::view::{DatabaseView, ObservedElement};
 use crate::model::backup::State;
 use crate::model::distribution::Purpose;
 use crate::model::durability::Phase;
-use crate::model::level::GENERATIONS_LEVEL;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::{Instance, Model};
 use crate::planning::desired_state::{short_of_room, tolerated_full_disks};
@@ -229,7 +229,7 @@ impl DatabaseView<'_> {
             })
         };
         let (revivable, gone): (Vec<_>, Vec<_>) = sets.iter().filter(is_lost).partition(has_survivor);
-        let command = if self.model.level < GENERATIONS_LEVEL
+        let command = if self.model.level < Feature::ReplicaSetLoss.level()
             || self.database.target < Target::Loaded
             || gone.len() == sets.len()
         {

@@ -9,7 +9,7 @@ use crate::testing::{self, THEN};
 
 /// A grid at level 3 with the open database `demo`, number 1.
 fn grid() -> Model {
-    Model { level: DATABASES_LEVEL, ..testing::a1_open() }
+    Model { level: Feature::SqlDatabases.level(), ..testing::a1_open() }
 }
 
 /// Applies a change as a follower does: from the log's bytes.

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_levels::Feature;
+
 use super::deal;
 use crate::commands::distribution::DistributionError;
 use crate::commands::refusal::Refused;
 use crate::model::distribution::{PendingChanges, Purpose};
 use crate::model::durability::{Epoch, Phase};
-use crate::model::level::HISTORY_LEVEL;
 use crate::model::{DatabaseNumber, ElementNumber, ID_BITS, Millis, Model, ReplicaSet, SetId};
 
 fn next_generation(set: SetId) -> Result<SetId, DistributionError> {
@@ -149,7 +150,7 @@ impl Model {
             database.map.slots.iter_mut().filter(|set| **set == id).for_each(|set| *set = new.id);
             database.sets.insert(place, new);
         }
-        if self.level >= HISTORY_LEVEL {
+        if self.level >= Feature::DistributionHistory.level() {
             let times = &mut self.database_mut(number).distribution.history.loss_times;
             times.extend((times.last() != Some(&at)).then_some(at));
         }

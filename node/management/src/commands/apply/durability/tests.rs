@@ -26,7 +26,7 @@ fn attempt(model: &mut Model, is_made: bool) -> Phase {
 /// Three instances with the elements 1 to 3 of set 1, and 4 to 6 of set 2.
 fn relaxed() -> Model {
     let mut model = testing::loaded(3, 3, Some(2));
-    model.level = GENERATIONS_LEVEL;
+    model.level = Feature::Epochs.level();
     assert_eq!(change(&mut model, Change::Set(0)), Ok(Phase::Changing));
     assert_eq!((relaxed_on(&model, 1), attempt(&mut model, true), relaxed_on(&model, 1)), (0, Phase::Relaxed, 2));
     model

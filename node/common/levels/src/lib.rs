@@ -1,0 +1,87 @@
+//! Feature levels, and the level at which each feature begins.
+//!
+//! A feature level names a set of on-disk and wire formats. The grid works at one level, and a binary supports every
+//! level up to its newest. During a rolling upgrade all instances use the grid's level, so a downgrade is possible
+//! until an operator finalizes the upgrade.
+//!
+//! The level of a released feature never changes. SQL types, functions and corrected results record their levels with
+//! their declarations.
+
+/// The number of a feature level, from 1.
+pub type FeatureLevel = u32;
+
+/// The level of release 0.1, whose binaries and files name no level.
+pub const FIRST_LEVEL: FeatureLevel = 1;
+
+/// The highest level that this version supports. Gate on a [`Feature`], never on this constant: a grid keeps its level,
+/// with all its features, until its upgrade is finalized.
+pub const NEWEST_LEVEL: FeatureLevel = 4;
+
+macro_rules! features {
+    ($($(#[$doc:meta])* $name:ident = $level:literal,)*) => {
+        /// A format or behavior that binaries of lower levels do not understand.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Feature {
+            /// The lowest level at which a grid may use the feature.
+            pub const fn level(self) -> FeatureLevel {
+                match self {
+                    $(Self::$name => $level,)*
+                }
+            }
+        }
+
+        $(const _: () = assert!(FIRST_LEVEL < $level && $level <= NEWEST_LEVEL);)*
+    };
+}
+
+features! {
+    /// Secondary indexes, constraints and sequences.
+    Indexes = 2,
+    /// Isolation levels below SERIALIZABLE, their lock queues, and a default level for a database.
+    IsolationLevels = 2,
+    /// Epochs, and with them durability 0 and the retention of history.
+    Epochs = 2,
+    /// Backups and restores of one database.
+    Backups = 2,
+    /// Roles and passwords.
+    Roles = 2,
+    /// Recorded key fingerprints, and their revocation.
+    CertificateRevocation = 2,
+    /// Changes of the managers, and desired states that carry the model.
+    ManagementGenerations = 2,
+    /// Adding, removing, moving and balancing instances; witnesses; pinned leaders.
+    TopologyChanges = 2,
+    /// Changes of the replica sets of a database.
+    Redistribution = 2,
+    /// Eviction and revival of replica sets, and the transaction outcomes that are kept for them.
+    ReplicaSetLoss = 2,
+    /// An instance's start, disk shortage and supervisor in the model.
+    InstanceReports = 2,
+    /// Log marks between peers, which expose a stale copy of a data directory.
+    LogMarks = 2,
+    /// The timestamp with which a leader marks a read as unsettled.
+    UnsettledReads = 2,
+    /// Staged writes that are installed after their outcome.
+    DeferredInstall = 2,
+
+    /// Catalog descriptors, and with them schemas, comments, views, routines, triggers and policies.
+    Descriptors = 3,
+    /// Reads and locks of several rows in one request.
+    BatchedRequests = 3,
+    /// Rows of more than 1 MiB, and numbers of more than 38 digits in them.
+    LargeRows = 3,
+    /// CREATE DATABASE and its relatives, database options, and the CREATEDB attribute.
+    SqlDatabases = 3,
+    /// Grid descriptions in backups, `gridRestore`, and the options and failures of backup jobs.
+    GridBackups = 3,
+    /// The history of a database's distribution maps.
+    DistributionHistory = 3,
+    /// A login to the console is required on the local machine too.
+    LocalConsoleLogin = 3,
+    /// A replica set accepts writes while a minority of its disks is full.
+    ToleratedFullDisks = 3,
+}
