@@ -70,7 +70,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-backup",
-        &["quorate-levels"],
+        &[],
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),

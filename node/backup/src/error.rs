@@ -1,7 +1,5 @@
 //! How backups fail. The texts are for operators.
 
-use quorate_levels::FeatureLevel;
-
 /// Why work on a backup has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

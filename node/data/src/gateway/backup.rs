@@ -15,7 +15,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_backup::{self as backup, Destination, Error, Manifest, Origin, Record, Source, View};
-use quorate_levels::FeatureLevel;
 use quorate_sql::catalog::Description;
 use quorate_sql::error::SqlState;
 use quorate_sql::storage::Placement;
@@ -260,7 +259,7 @@ impl Destination for RestoreDestination<'_> {
         let descriptors = catalog.iter().filter(|record| record.key != VersionRow::key());
         let needed = descriptors.filter_map(|record| record.value.as_deref()).map(Description::feature_level_of).max();
         match (needed, self.inner.feature_level()) {
-            (Some(needed), level) if needed > level => Err(FeatureLevel { needed, level }),
+            (Some(needed), level) if needed > level => Err(Error::FeatureLevel { needed, level }),
             _ => Ok(()),
         }
     }
