@@ -74,6 +74,32 @@ async fn write_format_2(session: &mut Session) {
     assert_eq!(session.number("SELECT count(*) FROM purchase").await.unwrap(), 19);
 }
 
+/// Writes to the objects of `format3.sql`: types and views check the rows, and triggers and policies apply.
+async fn write_format_3(session: &mut Session) {
+    for (statement, code) in [
+        ("INSERT INTO shop.item (id, name) VALUES (7, 'NAME1')", "23505"),
+        ("INSERT INTO shop.item (id, code) VALUES (7, '7')", "23514"),
+        ("UPDATE shop.unsold SET state = 'sold'", "44000"),
+        ("DROP TYPE shop.state", "2BP01"),
+    ] {
+        assert_eq!(session.refused(statement).await, code, "{statement}");
+    }
+    for statement in [
+        "CALL shop.sell(3)",
+        "UPDATE shop.item SET code = 'item44', title = 'runs', doc = '{}' WHERE id = 4",
+        "DELETE FROM shop.item WHERE id = 5",
+        "REFRESH MATERIALIZED VIEW shop.total",
+        "CREATE ROLE visitor",
+    ] {
+        session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
+    assert_eq!(session.number("SELECT count(*) FROM shop.audit_low").await.unwrap(), 4);
+    assert_eq!(session.number("SELECT count FROM shop.total WHERE state = 'sold'").await.unwrap(), 1);
+    session.batch("SET ROLE visitor").await.unwrap();
+    assert_eq!(session.number("SELECT sum(id) FROM shop.item WHERE words @@ 'run'").await.unwrap(), 10);
+    session.batch("RESET ROLE").await.unwrap();
+}
+
 /// This build, running on the data directory of a release.
 struct Reopened {
     instance: Instance,
@@ -135,18 +161,25 @@ impl Reopened {
         serde_json::from_str::<GridUpgradeReply>(&self.admin.must(&format!("--json {arguments}")).await).unwrap().level
     }
 
-    /// Finalizes the upgrade, builds an index on old rows, and checks that a crash loses nothing.
-    async fn finalize(mut self) {
+    fn gateways(&self) -> Gateways {
+        Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() }
+    }
+
+    async fn assert_below_level_3(&mut self) {
         for statement in ["CREATE SCHEMA moved", "COMMENT ON TABLE typed IS 'x'", "ALTER SCHEMA public RENAME TO moved"]
         {
             assert_eq!(self.session.refused(statement).await, "0A000", "{statement}");
         }
         // The releases ignore the search path, and its schema cannot be created yet.
         self.session.batch("SET search_path = app; SELECT FROM typed; RESET search_path").await.unwrap();
+        crate::databases::assert_level_3_is_needed(self.gateways()).await;
+    }
+
+    /// Finalizes the upgrade, builds an index on old rows, and checks that a crash loses nothing.
+    async fn finalize(mut self) {
         let oids = "SELECT oid, relname FROM pg_class WHERE relnamespace = 2200 AND relkind <> 'i' ORDER BY oid";
         let old_oids = self.session.rows(oids).await.unwrap();
-        let gateways = Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() };
-        crate::databases::assert_level_3_is_needed(gateways.clone()).await;
+        let gateways = self.gateways();
         assert_eq!(self.level("gridUpgrade -finalize").await, NEWEST_LEVEL);
         eventually("the gateway knows the level", SETTLE, async || {
             Ok(gateways.only(0).batch("CREATE INDEX ON typed (bounded, exact, day)").await?)
@@ -174,6 +207,7 @@ async fn a_data_directory_of_format_1_opens() {
     assert_rows(&mut reopened.session, "496a7fb").await;
     write_format_1(&mut reopened.session).await;
     assert_eq!(reopened.level("gridUpgrade").await, 1);
+    reopened.assert_below_level_3().await;
     reopened.finalize().await;
 }
 
@@ -195,20 +229,45 @@ async fn a_data_directory_of_format_2_opens() {
     assert!(refused.code == 1 && refused.err.contains("needs feature level 3"), "{refused:?}");
     newer.finish().await;
 
+    reopened.assert_below_level_3().await;
     reopened.finalize().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_format_2_is_restored() {
-    let folder = unpack("83fbcf3", "backup.tar.gz");
+async fn a_data_directory_of_format_3_opens() {
+    let mut reopened = Reopened::start("848f68a").await;
+    assert_rows(&mut reopened.session, "848f68a").await;
+    write_format_1(&mut reopened.session).await;
+    write_format_2(&mut reopened.session).await;
+    write_format_3(&mut reopened.session).await;
+    assert_eq!(reopened.level("gridUpgrade").await, 3);
+    assert_eq!(reopened.session.number("SELECT count(*) FROM quorate_outdated_objects").await.unwrap(), 0);
+    reopened.finalize().await;
+}
+
+async fn restore(release: &str, format: u32) {
+    let folder = unpack(release, "backup.tar.gz");
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let location = folder.path().join("backup");
     grid.admin().must(&format!("dbRestore demo -from {} -as restored -replicaSets 3", location.display())).await;
     grid.admin().must("dbOpen restored -wait").await;
     let mut session = Gateways { database: "restored".to_owned(), ..grid.gateways() }.only(0);
-    assert_rows(&mut session, "83fbcf3").await;
+    assert_rows(&mut session, release).await;
     write_format_1(&mut session).await;
     write_format_2(&mut session).await;
+    if format >= 3 {
+        write_format_3(&mut session).await;
+    }
     grid.admin().must("dbVerify restored").await;
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_2_is_restored() {
+    restore("83fbcf3", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_3_is_restored() {
+    restore("848f68a", 3).await;
 }

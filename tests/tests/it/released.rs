@@ -20,6 +20,8 @@ use crate::topology::second_returns_among_strangers;
 const FIRST: &str = "496a7fb";
 /// The release of feature level 2.
 const SECOND: &str = "83fbcf3";
+/// The release of feature level 3.
+const THIRD: &str = "848f68a";
 const ACCOUNTS: i64 = 60;
 /// Statements whose result a released version could not read, with their error before the upgrade is finalized.
 const NEEDS_LEVEL_3: [(&str, &str); 16] = [
@@ -119,7 +121,7 @@ async fn assert_third_refuses(grid: &mut Grid, old: &Path) {
     instance.set_program(Some(old));
     grid.restart(3);
     let (ended, log) = (grid.instance(3).ended(SETTLE).await, grid.log_text(3));
-    assert!(!ended.success() && log.contains(&format!("has format {NEWEST_LEVEL}; this program reads")), "{log}");
+    assert!(!ended.success() && log.contains(&format!("has format {NEWEST_LEVEL}")), "{log}");
 }
 
 /// Uses the features of level 2 through one gateway. `name` makes the objects unique.
@@ -139,6 +141,67 @@ async fn use_level_2(grid: &Grid, gateway: usize, name: &str, backups: &Path) {
     }
     assert_eq!(session.refused(&format!("INSERT INTO {name} (n) VALUES (7)")).await, "23505");
     grid.admin().must(&format!("dbBackup demo -to {} -incremental", backups.display())).await;
+}
+
+/// Runs the queries of the format 3 fixture through every gateway, and checks that the versions agree.
+async fn assert_gateways_agree(grid: &Grid) {
+    let mut sessions = [1, 2, 3].map(|gateway| grid.session(gateway));
+    for query in include_str!("../../formats/queries3.sql").lines() {
+        let mut answers = Vec::new();
+        for session in &mut sessions {
+            answers.push(session.rows(query).await.unwrap_or_else(|failure| panic!("{query}: {failure}")));
+        }
+        assert!(!answers[0].is_empty() && answers.iter().all(|rows| *rows == answers[0]), "{query}: {answers:?}");
+    }
+    grid.verify().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
+    let (released, backups) = (Released::unpack(THIRD), tempfile::tempdir().unwrap());
+    let (old, backups) = (released.server(), backups.path());
+    let config = "leaders_follow_load = false".to_owned();
+    let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
+    grid.session(1).batch(ALL_KINDS).await.unwrap();
+    let (before, gateways) = (contents(&grid).await, grid.gateways());
+    Bank::create(&gateways, ACCOUNTS).await.unwrap();
+    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 17);
+
+    // This version writes the definitions, and the released one uses them.
+    change_program(&mut grid, 1, None).await;
+    let mut session = grid.session(1);
+    for statement in include_str!("../../formats/format3.sql").split_terminator(";\n") {
+        session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
+    drop(session);
+    grid.session(2).batch("CALL shop.sell(3)").await.unwrap();
+    use_level_2(&grid, 1, "mixed", backups).await;
+    assert_gateways_agree(&grid).await;
+    for number in [2, 3] {
+        change_program(&mut grid, number, None).await;
+    }
+    await_finalizable(&grid, 3).await;
+    use_level_2(&grid, 2, "upgraded", backups).await;
+    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+
+    change_program(&mut grid, 3, Some(&old)).await;
+    assert_not_finalizable(&grid, 3).await;
+    grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
+    use_level_2(&grid, 3, "back", backups).await;
+    grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
+    bank.progress(50).await;
+
+    change_program(&mut grid, 3, None).await;
+    finalize(&mut grid).await;
+    assert_third_refuses(&mut grid, &old).await;
+    grid.instance(3).set_program(None);
+    grid.restart(3);
+    grid.settled().await;
+    grid.leaders_spread().await;
+    assert_gateways_agree(&grid).await;
+    assert_eq!(contents(&grid).await, before);
+    bank.finish().await.unwrap();
+    grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
