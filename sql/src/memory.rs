@@ -1,4 +1,5 @@
-//! A database in memory, for tests: the storage traits with snapshots, validation, locks and outdated catalogs, and nothing distributed.
+//! A database in memory, which serves the built-in `postgres` database and the tests. It implements the storage traits
+//! with snapshots, validation, locks and outdated catalogs, and nothing distributed.
 //!
 //! It keeps versions in three "replica sets" and puts rows where their [`Placement`] says, so that a read in the wrong place finds nothing,
 //! as it would in a grid. Each [`MemoryDatabase`] handle is one gateway with a catalog cache of its own, which is only renewed when a
