@@ -56,20 +56,25 @@ package:
 	@programs=$$(scripts/build-portable) && scripts/package "$$programs" dist
 
 .PHONY: demo
-demo: build
+demo:
+	@scripts/install-prerequisites build
+	cargo build $(CARGO_SCOPE) --bin quorate --bin quorate-admin
 	@exec "$(BIN)/quorate" demo $(ARGS)
 
-# Tests that need the released binaries are reported as skipped unless QUORATE_RELEASED names their folder.
-NEXTEST := cargo nextest run $(CARGO_SCOPE) $(if $(QUORATE_RELEASED),,-E 'not test(/(^|::)released::/)')
+# Tests are marked `#[ignore]` only to keep them from plain `cargo test`, which installs and schedules nothing.
+NEXTEST := cargo nextest run $(CARGO_SCOPE) --run-ignored all
 
 # .config/nextest.toml says which tests each target runs, and how many at once.
 .PHONY: test test-long
-test test-long:
-	@scripts/install-prerequisites build test nextest $(if $(filter test-long,$@),prometheus)
-	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
-	$(NEXTEST) --profile $(if $(filter test-long,$@),long,default) $(ARGS)
-	$(if $(QUORATE_RELEASED),,@echo "Skipped the released:: tests, because QUORATE_RELEASED is not set.")
+test test-long: build-tests
+	$(if $(filter test-long,$@),@scripts/install-prerequisites prometheus)
+	runnable=$$(scripts/runnable-tests); $(NEXTEST) -E "$$runnable" --profile $(if $(filter test-long,$@),long,default) $(ARGS)
 	$(if $(ARGS)$(filter test-long,$@),,tests/queries/run --quorate "$(BIN)/quorate")
+
+.PHONY: build-tests
+build-tests:
+	@scripts/install-prerequisites build test nextest
+	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
 
 .PHONY: test-quick
 test-quick:
@@ -81,7 +86,7 @@ TIME ?= 10m
 .PHONY: torture
 torture: build
 	@scripts/install-prerequisites test
-	cargo test $(CARGO_SCOPE) --test it torture:: -- --test-threads 1
+	cargo test $(CARGO_SCOPE) --test it torture:: -- --include-ignored --test-threads 1
 	scripts/torture-leaders "$(BIN)/quorate-torture"
 
 	@for fault in $$("$(BIN)/quorate-torture" run --help | sed '1,/^Faults:/d; /--old-quorate/d' | awk '{print $$1}'); do \
@@ -100,8 +105,8 @@ simulate:
 
 .PHONY: soak
 soak: build
-	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::greedy
-	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated::
+	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::greedy -- --include-ignored
+	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated:: -- --include-ignored
 	tests/queries/run --quorate "$(BIN)/quorate" --instances 3 --seed 100 --seeds 20 --cases 1000
 
 .PHONY: queries
@@ -120,12 +125,20 @@ suites: build
 regress: build
 	@exec tests/regress/run --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: check
-check:
+# The cheapest checks come first.
+.PHONY: check check-text check-clippy check-docs
+check: check-text check-clippy check-docs
+
+check-text:
 	@scripts/install-prerequisites build
-	scripts/lint
 	cargo fmt --all --check
+	scripts/lint
+	scripts/check-manual
+
+check-clippy:
 	cargo clippy $(CARGO_SCOPE) --locked --all-targets -- -D warnings
+
+check-docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc $(CARGO_SCOPE) --locked --no-deps --document-private-items
 
 .PHONY: fix

@@ -329,7 +329,7 @@ fn nothing_unfinished_is_left_behind() {
         (format!("dbg{}(", "!"), "use tracing"),
         (format!("todo{}(", "!"), "an unfinished path panics in a user's face: refuse it with an error"),
         (format!("unimplemented{}(", "!"), "an unfinished path panics in a user's face: refuse it with an error"),
-        (format!("#[ign{}", "ore"), "assert today's answer and say why it is wrong; a test that does not run rots"),
+        (format!("#[ign{}]", "ore"), "say why plain `cargo test` cannot run it; `make` runs it regardless"),
     ];
     let mut offences = Vec::new();
     for (path, text) in rust_files() {

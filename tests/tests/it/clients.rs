@@ -1,6 +1,5 @@
 //! Tests `docs/getting-started/client-failover.md`: clients get past a lost instance and never wait indefinitely.
 
-use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -21,7 +20,7 @@ const GO_PATH: &str = "/usr/share/gocode";
 const ENDLESS: &str = "SELECT count(*) FROM generate_series(1, 1000000000000)";
 
 /// Language, file, and what makes a program of the lines that are shown.
-const FRAMES: [[&str; 4]; 5] = [
+const FRAMES: [[&str; 4]; 4] = [
     ["python", "example.py", "", ""],
     ["sh", "example.sh", "", ""],
     ["js", "example.js", "(async () => {\n", "})();\n"],
@@ -31,12 +30,12 @@ const FRAMES: [[&str; 4]; 5] = [
         "import java.sql.*;\nclass Example {\npublic static void main(String[] arguments) throws Exception {\n",
         "}\n}\n",
     ],
-    [
-        "go",
-        "example.go",
-        "package main\nimport (\"context\"; \"log\"; \"net\"; \"time\"; \"github.com/jackc/pgx/v4\")\nfunc main() {\n",
-        "}\n",
-    ],
+];
+const GO_FRAME: [&str; 4] = [
+    "go",
+    "example.go",
+    "package main\nimport (\"context\"; \"log\"; \"net\"; \"time\"; \"github.com/jackc/pgx/v4\")\nfunc main() {\n",
+    "}\n",
 ];
 
 async fn run_example(grid: &Grid, [language, file, before, behind]: [&str; 4]) -> Output {
@@ -56,8 +55,8 @@ async fn run_example(grid: &Grid, [language, file, before, behind]: [&str; 4]) -
     tokio::time::timeout(2 * SETTLE, command.kill_on_drop(true).output()).await.unwrap().unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn t106_t110_the_examples_get_past_a_lost_instance_and_give_up_without_any() {
+/// Runs the examples on a new grid whose first instance is lost.
+async fn get_past_a_lost_instance(frames: &[[&str; 4]]) -> Grid {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(2);
     session
@@ -65,15 +64,22 @@ async fn t106_t110_the_examples_get_past_a_lost_instance_and_give_up_without_any
         .await
         .unwrap();
     grid.kill(1);
-    for (done, frame) in (1..).zip(FRAMES) {
-        if frame[0] == "go" && !Path::new(GO_PATH).join("src/github.com/jackc/pgx/v4").exists() {
-            eprintln!("skipped: pgx is not where Debian puts it");
-            continue;
-        }
+    for (done, &frame) in (1..).zip(frames) {
         let output = run_example(&grid, frame).await;
         assert!(output.status.success(), "{}: {output:?}", frame[0]);
         assert_eq!(session.number("SELECT balance FROM account").await.unwrap(), done, "{}", frame[0]);
     }
+    grid
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pgx_example_gets_past_a_lost_instance() {
+    get_past_a_lost_instance(&[GO_FRAME]).await.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t106_t110_the_examples_get_past_a_lost_instance_and_give_up_without_any() {
+    let mut grid = get_past_a_lost_instance(&FRAMES).await;
     (2..=3).for_each(|number| grid.kill(number));
     let said = String::from_utf8(run_example(&grid, FRAMES[0]).await.stderr).unwrap();
     assert!(said.contains("Connection refused") && said.ends_with("gave up after 8 attempts\n"), "{said}");
@@ -149,10 +155,7 @@ async fn t111_t113_t114_limits_of_time_and_keep_alives_are_those_of_each_connect
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t112_both_ends_of_a_silent_connection_find_it_dead() {
-    let hosts = match Hosts::make(&["server", "laptop"]) {
-        Ok(hosts) => hosts,
-        Err(error) => return eprintln!("skipped: no network namespaces can be made here: {error:#}"),
-    };
+    let hosts = Hosts::make(&["server", "laptop"]).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let start = format!(
         "quorate start --exit-with-parent --insecure --host server --sql-listen 10.0.0.1:7500 --data '{}/data'",

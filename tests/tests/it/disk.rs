@@ -133,9 +133,7 @@ async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
     let mut grid =
         Grid::start_with(Options { managers: Some(1), dedicated: true, k: 2, replica_sets: 2, ..Options::default() })
             .await;
-    let Some(command) = grid.instance(3).command_in_file_system(1024) else {
-        return eprintln!("skipped: no file system can be mounted here");
-    };
+    let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
     grid.kill(3);
     let process = grid.instance(3).start_as(command);
     grid.settled().await;

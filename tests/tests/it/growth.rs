@@ -71,10 +71,7 @@ async fn lost_copies_are_those_that_are_dropped_and_nobody_waits_for_their_host(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t139_a_demo_of_one_becomes_three_hosts_by_following_the_manual() {
-    let hosts = match Hosts::make(&["alpha", "beta", "gamma", "laptop"]) {
-        Ok(hosts) => hosts,
-        Err(error) => return eprintln!("skipped: no network namespaces can be made here: {error:#}"),
-    };
+    let hosts = Hosts::make(&["alpha", "beta", "gamma", "laptop"]).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let command = |host: &str, line: &str| {
         let (mut command, home) = (hosts.command(host, line), folder.path().join(host));

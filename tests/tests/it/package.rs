@@ -117,17 +117,13 @@ fn manual() -> Vec<(String, String)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
-    let (Ok(hosts), true) = (Hosts::make(&NAMES), Path::new("/etc/debian_version").exists()) else {
-        return eprintln!("skipped: this needs Debian, and the right to make network namespaces");
-    };
+    let hosts = Hosts::make(&NAMES).unwrap();
     let folder = tempfile::tempdir().unwrap();
     std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).unwrap();
     let mut package = Command::new("../scripts/package");
     package.arg(program("quorate").parent().unwrap()).arg(folder.path()).env("PACKAGE_LEVEL", "0");
     output(package).await.unwrap();
-    let Some(mut machines) = Machines::boot(&hosts, folder.path()).await else {
-        return eprintln!("skipped: no overlays can be mounted here");
-    };
+    let mut machines = Machines::boot(&hosts, folder.path()).await.expect("overlays can be mounted");
     machines.run("laptop", "tar -xf ../*.tar.gz; cp quorate-*/bin/* /usr/bin").await.unwrap();
 
     let mut services = Vec::new();

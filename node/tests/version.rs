@@ -1,0 +1,7 @@
+//! The binary names its version. Having this test also makes `cargo test` build the binary for `tests/tests/it`.
+
+#[test]
+fn the_binary_names_its_version() {
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_quorate")).arg("--version").output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), concat!("quorate ", env!("CARGO_PKG_VERSION"), "\n"));
+}
