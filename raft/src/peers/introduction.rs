@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::frame::{Frame, Kind, fill};
-use super::marks::{self, Mark, Marks};
+use super::marks::{Mark, Marks};
 use super::{Identity, SILENCE_MAX, ServiceId, Shared};
 use crate::types::InstanceId;
 
