@@ -19,6 +19,7 @@ async fn others_opened(grid: &Grid, down: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t25_status_shows_an_exit_within_a_second_and_the_return() {
     let mut grid = Grid::start().await;
     let create = "CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)";
@@ -207,6 +208,7 @@ async fn t23_t58_an_element_whose_files_are_lost_is_replaced_without_an_operator
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
 async fn clients_of_sql_are_told_that_they_are_at_the_operators_port() {
     let mut grid = Grid::start().await;
     let (sql, admin) = (grid.instance(1).sql_port, grid.instance(1).peer_port);

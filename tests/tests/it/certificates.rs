@@ -80,6 +80,7 @@ async fn certificates_and_their_authority_change_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs libfaketime"]
 async fn a_clock_that_jumps_ten_years_stops_nothing() {
     let mut grid = secured(Options::default()).await;
     let clock = grid.folder().join("clock");

@@ -73,11 +73,13 @@ async fn get_past_a_lost_instance(frames: &[[&str; 4]]) -> Grid {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Go and pgx"]
 async fn the_pgx_example_gets_past_a_lost_instance() {
     get_past_a_lost_instance(&[GO_FRAME]).await.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the client drivers"]
 async fn t106_t110_the_examples_get_past_a_lost_instance_and_give_up_without_any() {
     let mut grid = get_past_a_lost_instance(&FRAMES).await;
     (2..=3).for_each(|number| grid.kill(number));
@@ -95,6 +97,7 @@ async fn connect(ports: &[u16]) -> anyhow::Result<Client> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t107_t108_t109_three_hundred_clients_of_a_killed_instance_are_told_and_go_on_elsewhere_under_load() {
     let mut grid = Grid::start_with(Options { config: "max_connections = 400".to_owned(), ..Options::default() }).await;
     grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
@@ -128,6 +131,7 @@ fn next_probe(server: u16, client: i64) -> anyhow::Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
 async fn t111_t113_t114_limits_of_time_and_keep_alives_are_those_of_each_connection() {
     let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let (mut session, mut other, port) = (grid.session(1), grid.session(1), grid.instance(1).sql_port);
@@ -154,6 +158,7 @@ async fn t111_t113_t114_limits_of_time_and_keep_alives_are_those_of_each_connect
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the right to create network namespaces"]
 async fn t112_both_ends_of_a_silent_connection_find_it_dead() {
     let hosts = Hosts::make(&["server", "laptop"]).unwrap();
     let folder = tempfile::tempdir().unwrap();

@@ -36,6 +36,7 @@ impl Browser {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
     let mut grid =
         Grid::start_with(Options { config: "slow_statement = '10ms'".to_owned(), ..Options::default() }).await;

@@ -46,6 +46,7 @@ async fn await_only(grid: &Grid, expected: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
 async fn a_database_is_created_renamed_and_dropped_at_all_gateways() {
     let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     let createdb =
@@ -188,6 +189,7 @@ async fn await_owner(grid: &Grid, database: &str, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
 async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     let grid = Grid::start_with(Options { instances: 2, k: 1, replica_sets: 1, ..Options::default() }).await;
     grid.secure().await;

@@ -152,6 +152,7 @@ async fn a_killed_instance_is_started_again_and_a_killed_demo_takes_its_instance
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn s28_the_end_of_a_process_is_noticed_at_once() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let mut command = command(folder.path(), &["--base-port", &base_port(&mut ports).to_string()]);

@@ -354,6 +354,7 @@ fn assert_lacks(path: &Path, secrets: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
 async fn clients_prove_their_roles_and_no_secret_is_shown() {
     let mut grid = Grid::start_with(Options { tls: true, ..Options::default() }).await;
     let port = grid.instance(3).sql_port;

@@ -87,6 +87,7 @@ async fn run(program: &[&str], port: u16) -> Result<(), String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the client drivers"]
 async fn published_drivers_read_what_they_wrote_and_find_their_way_about() {
     let mut grid = Grid::start().await;
     let ports: Vec<u16> = (1..=grid.size()).map(|number| grid.instance(number).sql_port).collect();
@@ -107,6 +108,7 @@ pub(super) fn examples<'t>(reference: &'t str, language: &str) -> Vec<&'t str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the client drivers"]
 async fn the_examples_of_the_reference_run() {
     let mut grid = Grid::start().await;
     let port = grid.instance(2).sql_port;

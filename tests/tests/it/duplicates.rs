@@ -25,6 +25,7 @@ async fn duplicate(session: &mut Session, statements: &str) -> [Option<String>; 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_duplicate_key_is_named_alike_whoever_finds_it() {
     let grid =
         Grid::start_with(Options { config: "transaction_memory = \"1MiB\"".to_owned(), ..Options::default() }).await;

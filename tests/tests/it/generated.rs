@@ -220,6 +220,7 @@ async fn no_statement_ends_its_session_or_meets_a_bug() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn further_seeds_find_no_bug() {
     run_seeds(STATEMENTS..STATEMENTS_LONG).await;
 }

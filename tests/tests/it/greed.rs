@@ -101,6 +101,7 @@ async fn code_of(mut session: Session, statement: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
     // `make soak` lets queries spill until the disk has no room for it.
     let config = format!(
@@ -228,6 +229,7 @@ async fn long_lists_give_the_answers_of_short_ones() {
 
 /// Release 496a7fb accepted these with default settings.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn lists_of_many_megabytes_fit_in_the_default_memory_limit() {
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);

@@ -70,6 +70,7 @@ async fn lost_copies_are_those_that_are_dropped_and_nobody_waits_for_their_host(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the right to create network namespaces"]
 async fn t139_a_demo_of_one_becomes_three_hosts_by_following_the_manual() {
     let hosts = Hosts::make(&["alpha", "beta", "gamma", "laptop"]).unwrap();
     let folder = tempfile::tempdir().unwrap();

@@ -206,6 +206,7 @@ async fn changes_of_a_busy_table_get_through_and_its_writers_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is_killed() {
     let mut grid = Grid::start().await;
     let [mut doomed, mut other, _] = sessions_with(&grid, "CREATE TABLE t (id int PRIMARY KEY, n int)").await;

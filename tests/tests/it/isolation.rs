@@ -137,16 +137,19 @@ async fn check(name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn anomalies_end_as_on_postgresql_or_stricter() {
     check("anomalies").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn rows_that_change_meanwhile_end_as_on_postgresql_or_stricter() {
     check("changes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn locks_end_as_on_postgresql_or_stricter() {
     check("locks").await;
 }

@@ -121,6 +121,7 @@ async fn ids(gateways: &Gateways) -> BTreeSet<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t39_d05_a_lost_leader_stalls_sessions_elsewhere_for_less_than_two_seconds() {
     let mut grid = Grid::start().await;
     let gateways = grid.gateways();

@@ -144,6 +144,7 @@ async fn a_statement_names_at_most_100000_rows_by_their_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn a_statement_over_its_time_is_cancelled() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);

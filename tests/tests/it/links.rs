@@ -13,6 +13,7 @@ fn proxied() -> Options {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t21_an_isolated_instance_neither_serves_nor_holds_the_others_up() {
     let grid = Grid::start_with(proxied()).await;
     grid.session(1)

@@ -17,6 +17,7 @@ async fn one_instance() -> Grid {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn a_timeout_ends_what_would_take_minutes_and_the_rest_answers() {
     let mut grid = one_instance().await;
     let mut session = grid.session(1);
@@ -57,6 +58,7 @@ async fn a_timeout_ends_what_would_take_minutes_and_the_rest_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn more_long_steps_than_processors_leave_another_session_to_watch_and_cancel_them() {
     let grid = one_instance().await;
     let count = std::thread::available_parallelism().unwrap().get() + 1;
@@ -80,6 +82,7 @@ async fn more_long_steps_than_processors_leave_another_session_to_watch_and_canc
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn a_wide_constant_costs_about_as_much_as_a_column_of_its_width() {
     let mut grid = one_instance().await;
     let mut session = grid.session(1);

@@ -6,6 +6,7 @@ use quorate_tests::grid::{Grid, Options};
 const LIMIT: u64 = 512 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn queries_over_ten_million_rows_stay_inside_memory_limit() {
     let mut grid = Grid::start().await;
     let mut session = grid.session(1);
@@ -36,6 +37,7 @@ async fn queries_over_ten_million_rows_stay_inside_memory_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn queries_over_a_stored_table_stay_inside_memory_limit() {
     // One copy of each row, a third of them on each instance: what is measured is reading, and rows that come from elsewhere. To store ten million
     // would take minutes; two million are joined with a series, which makes ten million of them.

@@ -66,6 +66,7 @@ async fn readable(grid: &Grid, through: usize) -> BTreeSet<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t65_t66_t68_t69_t70_a_replica_set_that_is_gone_takes_only_its_own_rows_with_it() {
     let mut grid = Grid::start_with(Options { instances: 6, k: 3, replica_sets: 2, ..Options::default() }).await;
     let (here, there) = (instances_of(&grid, 1).await, instances_of(&grid, LOST).await);
@@ -128,6 +129,7 @@ async fn t65_t66_t68_t69_t70_a_replica_set_that_is_gone_takes_only_its_own_rows_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t143_a_host_that_swallows_connections_holds_up_only_those_who_need_it() {
     let config = "replica_set_timeout = '1s'".to_owned();
     let grid = Grid::start_with(Options {

@@ -15,6 +15,7 @@ async fn ids(session: &mut Session, sql: &str) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn partial_results_omit_rows_in_doubt_and_decide_nothing() {
     let config = "replica_set_timeout = '2s'".to_owned();
     let mut grid = Grid::start_with(Options { managers: Some(1), k: 1, config, ..Options::default() }).await;

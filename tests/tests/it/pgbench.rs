@@ -33,6 +33,7 @@ async fn books_balance(session: &mut Session) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pgbench"]
 async fn pgbench_loads_runs_and_balances() {
     let mut grid = Grid::start().await;
     pgbench(&mut grid, 1, &["-i", "-q", "-I", "dtpg", "-s", "2"]).await;
@@ -59,6 +60,7 @@ async fn pgbench_loads_runs_and_balances() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pgbench"]
 async fn the_books_balance_after_each_other_instance_was_killed_in_mid_run() {
     let mut grid = Grid::start().await;
     pgbench(&mut grid, 1, &["-i", "-q", "-I", "dtpg", "-s", "1"]).await;

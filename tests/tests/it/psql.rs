@@ -69,6 +69,7 @@ async fn psql(gateways: &Gateways, command: &str) -> Result<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn backslash_commands_of_psql_show_what_they_show_of_postgresql() {
     let grid = Grid::start().await;
     let postgres = Postgres::start().await;

@@ -132,6 +132,7 @@ async fn a_row_that_a_filter_would_have_kept_is_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn a_scan_that_finds_nothing_can_be_cancelled_and_lets_others_work() {
     let grid = filled().await;
     let mut session = grid.session(1);

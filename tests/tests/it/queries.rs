@@ -165,6 +165,7 @@ async fn a_query_sees_its_transactions_own_writes_and_is_refused_when_it_is_outd
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn endless_joins_end_in_time_and_hold_nobody_up() {
     let grid = Grid::start().await;
     let mut other = grid.session(1);

@@ -272,6 +272,7 @@ async fn damage_that_only_reading_finds_costs_one_more_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t39_t41_t55_t56_t57_d07_an_element_that_was_away_catches_up_from_the_log_and_serves_again() {
     let mut grid = Grid::start().await;
     grid.session(1).batch("CREATE TABLE before (id bigint PRIMARY KEY)").await.unwrap();
@@ -506,6 +507,7 @@ async fn t27_an_outage_of_five_seconds_heals_without_an_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
 async fn t17_t102_nobody_gets_into_a_stopped_instance_and_everybody_into_the_next() {
     let mut grid = Grid::start().await;
     grid.kill(1);

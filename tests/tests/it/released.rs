@@ -157,6 +157,7 @@ async fn assert_gateways_agree(grid: &Grid) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
     let (released, backups) = (Released::unpack(THIRD), tempfile::tempdir().unwrap());
     let (old, backups) = (released.server(), backups.path());
@@ -205,6 +206,7 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
     let (released, backups) = (Released::unpack(SECOND), tempfile::tempdir().unwrap());
     let (old, backups) = (released.server(), backups.path());
@@ -261,6 +263,7 @@ async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_an
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn a_grid_is_upgraded_under_load_and_back() {
     let released = Released::unpack(FIRST);
     let old = released.server();
@@ -323,6 +326,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn operators_tools_of_both_versions_understand_both_grids() {
     let released = Released::unpack(FIRST);
     let mut grid = Grid::start_with(Options { program: Some(released.server()), ..Options::default() }).await;
@@ -355,6 +359,7 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_configuration() {
     let released = Released::unpack(FIRST);
     let program = Some(released.server());

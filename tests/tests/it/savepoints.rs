@@ -85,6 +85,7 @@ async fn what_a_savepoint_takes_back_is_bounded_by_the_memory_of_a_transaction()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
 async fn psql_goes_on_after_an_error_with_on_error_rollback() {
     let mut grid = Grid::start().await;
     let port = grid.instance(1).sql_port.to_string();

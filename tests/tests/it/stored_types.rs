@@ -95,6 +95,7 @@ async fn they_survive_a_kill_a_redistribution_a_restore_and_an_export() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn heartbeats_overtake_a_large_row_on_a_slow_link() {
     let grid = Grid::start_with(Options { replica_sets: 1, proxied: true, ..Options::default() }).await;
     let leader = grid.leader(1).await;

@@ -25,6 +25,7 @@ async fn sysbench(port: u16, script: &str, command: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs sysbench"]
 async fn the_oltp_scripts_of_sysbench_run() {
     let grid = Grid::start().await;
     let ports = grid.gateways().ports;

@@ -41,6 +41,7 @@ fn hunt(line: &str, wanted: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn nothing_is_found_in_quorate() {
     let said = run(
         "--time 40s --fault-time 2s --seed 1 --faults power-cut,clock+partition,sync-error,freeze,slow+flap,replace,drain",
@@ -63,6 +64,7 @@ fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() 
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn weaker_levels_hold_while_rows_and_management_move() {
     for (model, faults) in
         [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]
@@ -76,6 +78,7 @@ fn weaker_levels_hold_while_rows_and_management_move() {
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn reads_that_use_the_snapshots_of_another_level_are_found() {
     let line = |model, level| {
         format!("--model {model} --isolation {level} --time 3s --faults none --workloads list-append,rw-register")
@@ -95,32 +98,38 @@ fn without(rule: &str, line: &str, anomaly: &str) {
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn reads_that_are_not_validated_are_found() {
     without("read_validation", "--time 2s --faults none --workloads write-skew", "G2-item in write-skew");
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn read_locks_that_a_prepare_forgets_are_found() {
     without("read_locks", "--time 3s --faults none --workloads write-skew --clients 30", "G2-item in write-skew");
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn a_commit_that_a_participant_refused_is_found() {
     without("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
     without("all_prepare", "--time 2s --faults none --workloads join --clients 10", "fractured-read in join");
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn a_repetition_that_does_not_read_again_is_found() {
     without("read_again", "--time 2s --faults none --workloads rw-register", "lost-update in rw-register");
 }
 
 #[test]
+#[ignore = "slow: make test-long runs it"]
 fn an_acknowledgement_before_the_fsync_is_found() {
     without("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-long runs it"]
 async fn postgresql_shows_what_its_levels_are_known_for() {
     // Room for the records of all transactions of a run: PostgreSQL lets write skew through once it has to sum them up
     // (docs/internals/testing.md).

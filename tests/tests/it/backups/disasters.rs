@@ -94,6 +94,7 @@ async fn the_backup_before_an_eviction_is_advised_and_kept_until_it_is_deleted()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn a_damaged_chain_is_replaced_and_a_failing_backup_is_a_warning() {
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let folder = tempfile::tempdir().unwrap();
@@ -128,6 +129,7 @@ async fn a_damaged_chain_is_replaced_and_a_failing_backup_is_a_warning() {
 
 /// "Two of three hosts are lost" in `docs/operating/recovery.md`.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn two_lost_hosts_are_rebuilt_by_the_runbook() {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     let folder = tempfile::tempdir().unwrap();

@@ -56,6 +56,7 @@ async fn panel(address: &str, title: &str) -> anyhow::Result<Option<u32>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn alerts_fire_for_one_two_and_three_stopped_instances() {
     let mut grid = Grid::start().await;
     let [address, targets @ ..] = [(); 4].map(|()| format!("127.0.0.1:{}", grid.port()));

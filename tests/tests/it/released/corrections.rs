@@ -39,6 +39,7 @@ async fn assert_corrected(grid: &Grid, gateway: usize, rows: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn indexes_on_corrected_results_stay_consistent_and_are_rebuilt_after_finalizing() {
     let released = Released::unpack(SECOND);
     let config = "leaders_follow_load = false".to_owned();
