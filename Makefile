@@ -38,6 +38,12 @@ export PATH := $(CURDIR)/scripts/compiler:$(PATH)
 BIN := $(CARGO_TARGET_DIR)/release
 ARGS ?=
 
+# Rebuilds after an edit are faster this way, and the first build of our own crates is slower.
+ifeq ($(INCREMENTAL),1)
+export CARGO_PROFILE_RELEASE_INCREMENTAL := true
+export CARGO_PROFILE_RELEASE_CODEGEN_UNITS := 16
+endif
+
 # All commands name the whole workspace: with one set of packages cargo settles on one set of features, and RocksDB is compiled once.
 CARGO_SCOPE := --release --workspace
 

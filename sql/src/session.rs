@@ -52,6 +52,7 @@ pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};
 
 use cursors::Cursor;
+use futures::future::BoxFuture;
 pub use parameters::{encoded_parameter, parameter_type};
 use prepared::{Cache, single};
 use savepoints::Savepoint;
@@ -159,14 +160,20 @@ impl Session {
     ///
     /// # Errors
     /// 42601 and others with a position (1-based character); the transaction has failed then.
-    pub async fn prepare(&mut self, sql: &str, parameter_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
-        match self.prepare_or_fail(sql, parameter_types).await {
-            Ok(prepared) => Ok(prepared),
-            Err(error) => {
-                self.fail(&error).await;
-                Err(error)
+    pub fn prepare<'a>(
+        &'a mut self,
+        sql: &'a str,
+        parameter_types: &'a [Option<Type>],
+    ) -> BoxFuture<'a, Result<Arc<Prepared>, Error>> {
+        Box::pin(async move {
+            match self.prepare_or_fail(sql, parameter_types).await {
+                Ok(prepared) => Ok(prepared),
+                Err(error) => {
+                    self.fail(&error).await;
+                    Err(error)
+                }
             }
-        }
+        })
     }
 
     async fn prepare_or_fail(&mut self, sql: &str, parameter_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
@@ -185,6 +192,7 @@ impl Session {
             return Ok(Arc::new(Prepared { compiled: None, parameters: Vec::new(), columns: None }));
         };
         self.refuse_in_failed_block(&parsed.statement)?;
+        self.cancel.clear();
         let cached = parsed.statement.is_about_rows();
         let prepared = Arc::new(self.prepare_parsed(parsed, parameter_types).await?);
         if cached {
@@ -393,9 +401,11 @@ impl Session {
     }
 
     /// Ends the session; what is open is rolled back.
-    pub async fn close(mut self) {
-        self.roll_back().await;
-        self.remembered.coordination.unlock_all();
-        self.release_locks().await;
+    pub fn close(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.roll_back().await;
+            self.remembered.coordination.unlock_all();
+            self.release_locks().await;
+        })
     }
 }

@@ -329,13 +329,20 @@ impl Peers {
 
     /// Serves a connection that a peer opened; its preface is still unread. Returns when the connection ends.
     pub async fn accept(&self, stream: impl Into<Stream>, from: SocketAddr) {
-        let end = self.shared.stop.child_token();
-        tokio::select! {
-            result = server::serve(&self.shared, stream.into(), from, &end) => if let Err(error) = result {
-                tracing::debug!(%from, %error, "peer connection ended");
-            },
-            () = end.cancelled() => {}
-        }
+        self.serve_connection(stream.into(), from).await;
+    }
+
+    /// Boxed, so that this hot loop is compiled here and not in the caller's less optimized crate.
+    fn serve_connection(&self, stream: Stream, from: SocketAddr) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let end = self.shared.stop.child_token();
+            tokio::select! {
+                result = server::serve(&self.shared, stream, from, &end) => if let Err(error) = result {
+                    tracing::debug!(%from, %error, "peer connection ended");
+                },
+                () = end.cancelled() => {}
+            }
+        })
     }
 
     /// Sends a message and waits for its answer without a limit other than the connection's life; wrap it in a timeout, and take

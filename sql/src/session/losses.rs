@@ -1,5 +1,7 @@
 //! What a session does about replica sets that are down or lost: it says which ones a query has left out, and mends what a loss has torn.
 
+use futures::future::BoxFuture;
+
 use super::Session;
 use crate::answer::Notice;
 use crate::error::Error;
@@ -28,17 +30,24 @@ impl Session {
     ///
     /// # Errors
     /// Those of transactions; then it is to be done again.
-    pub async fn mend_after_loss(&mut self, lost: &(dyn Fn(u16) -> bool + Sync)) -> Result<Vec<String>, Error> {
-        let context = self.own_context();
-        Ok([mend::indexes(&context).await?, mend::sequences(lost, &context).await?].concat())
+    pub fn mend_after_loss<'a>(
+        &'a mut self,
+        lost: &'a (dyn Fn(u16) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let context = self.own_context();
+            Ok([mend::indexes(&context).await?, mend::sequences(lost, &context).await?].concat())
+        })
     }
 
     /// The child rows without parents, which are deleted on request.
     ///
     /// # Errors
     /// Those of transactions; what was deleted until then stays so.
-    pub async fn orphans(&mut self, delete: bool) -> Result<Vec<OrphanReport>, Error> {
-        let catalog = current_catalog(&mut *self.database.begin(&TransactionOptions::default())?).await?;
-        orphans::find(delete, &self.surroundings().context(&catalog, self.now())).await
+    pub fn orphans(&mut self, delete: bool) -> BoxFuture<'_, Result<Vec<OrphanReport>, Error>> {
+        Box::pin(async move {
+            let catalog = current_catalog(&mut *self.database.begin(&TransactionOptions::default())?).await?;
+            orphans::find(delete, &self.surroundings().context(&catalog, self.now())).await
+        })
     }
 }

@@ -1,5 +1,7 @@
 //! A session among others: the settings that it begins with, its notifications, its advisory locks, and its end from outside.
 
+use futures::future::BoxFuture;
+
 use super::Session;
 use super::api::TransactionStatus;
 use super::transaction::Block;
@@ -14,18 +16,21 @@ impl Session {
     /// # Errors
     /// As [`Session::new`]; 42501 if its user may not connect, or may not change a setting of the startup message;
     /// 55000 and 53300 if the database accepts no (more) connections.
-    pub async fn start(&mut self) -> Result<(), Error> {
-        let is_superuser = self.admit().await?;
-        self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, is_superuser))?;
-        let mut settings = self.remembered.coordination.defaults(&self.identity.user).await;
-        // One that it cannot be any more must not keep it out.
-        settings.retain(|(name, value)| name != "role" || self.identity.rights(&*self.database, Some(value)).is_ok());
-        if !settings.is_empty() || !is_superuser {
-            settings.extend_from_slice(&self.environment.startup_parameters);
-            self.settings = Settings::of_user(&self.identity.user, is_superuser, &settings)?;
-        }
-        self.enter_database(is_superuser).await?;
-        self.rights().map(drop)
+    pub fn start(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let is_superuser = self.admit().await?;
+            self.environment.startup_parameters.iter().try_for_each(|(name, _)| check_privilege(name, is_superuser))?;
+            let mut settings = self.remembered.coordination.defaults(&self.identity.user).await;
+            // One that it cannot be any more must not keep it out.
+            settings
+                .retain(|(name, value)| name != "role" || self.identity.rights(&*self.database, Some(value)).is_ok());
+            if !settings.is_empty() || !is_superuser {
+                settings.extend_from_slice(&self.environment.startup_parameters);
+                self.settings = Settings::of_user(&self.identity.user, is_superuser, &settings)?;
+            }
+            self.enter_database(is_superuser).await?;
+            self.rights().map(drop)
+        })
     }
 
     /// Says how the session is ended from outside; once.

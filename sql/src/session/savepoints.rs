@@ -5,6 +5,8 @@
 //! do end it. The block can still go back to a savepoint, as clients expect, but whatever needs the transaction, and the commit, is refused
 //! with that error again.
 
+use futures::future::BoxFuture;
+
 use super::Session;
 use super::transaction::{Block, Open};
 use crate::answer::CommandTag;
@@ -37,19 +39,21 @@ pub(super) fn ends_transaction(error: &Error) -> bool {
 impl Session {
     /// After an error. Without a savepoint the transaction is rolled back at once, so that its locks hold nobody up; a block stays, failed. Once more
     /// for the same error changes nothing.
-    pub async fn fail(&mut self, error: &Error) {
-        if error.code == SqlState::OUT_OF_MEMORY {
-            self.cache.clear();
-            self.remembered.routines.discard_plans();
-        }
-        if !self.fail_at_savepoint(error) {
-            let in_block = self.block != Block::None;
-            self.roll_back().await;
-            if in_block {
-                self.block = Block::Failed;
+    pub fn fail<'a>(&'a mut self, error: &'a Error) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if error.code == SqlState::OUT_OF_MEMORY {
+                self.cache.clear();
+                self.remembered.routines.discard_plans();
             }
-        }
-        self.release_locks().await;
+            if !self.fail_at_savepoint(error) {
+                let in_block = self.block != Block::None;
+                self.roll_back().await;
+                if in_block {
+                    self.block = Block::Failed;
+                }
+            }
+            self.release_locks().await;
+        })
     }
 
     /// [`Session::fail`] in a block with a savepoint; false without one.

@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 use super::losses::partial_notice;
 use super::parameters::decoded;
 use super::pipeline::{PipelinedStatement, lock_ahead};
@@ -136,23 +138,27 @@ impl Session {
     }
 
     /// Runs one statement. An error has failed or ended the transaction when it comes out.
-    pub(super) async fn run(
-        &mut self,
-        compiled: &Arc<Compiled>,
+    ///
+    /// Boxed, like most entry points of a session, because an `async fn` is compiled again in each crate that awaits it.
+    pub(super) fn run<'a>(
+        &'a mut self,
+        compiled: &'a Arc<Compiled>,
         parameters: Vec<Value>,
         end: End,
-    ) -> Result<Execution, Error> {
-        self.begin_statement(compiled, false);
-        match self.run_or_fail(compiled, parameters, end).await {
-            Ok(execution) => {
-                self.release_locks().await;
-                Ok(execution)
+    ) -> BoxFuture<'a, Result<Execution, Error>> {
+        Box::pin(async move {
+            self.begin_statement(compiled, false);
+            match self.run_or_fail(compiled, parameters, end).await {
+                Ok(execution) => {
+                    self.release_locks().await;
+                    Ok(execution)
+                }
+                Err(error) => {
+                    self.fail(&error).await;
+                    Err(error)
+                }
             }
-            Err(error) => {
-                self.fail(&error).await;
-                Err(error)
-            }
-        }
+        })
     }
 
     async fn run_or_fail(

@@ -5,6 +5,8 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use super::Session;
 use super::api::CopyFormat;
 use super::losses::partial_notice;
@@ -164,22 +166,24 @@ impl RowStream {
     ///
     /// # Errors
     /// 53200 for more than a statement may hold, and as [`RowStream::next`].
-    pub async fn fetch_all(&mut self, session: &mut Session) -> Result<(), Error> {
-        let Some((name, left)) = self.cursor.clone() else { return Ok(()) };
-        let most = usize::try_from(left).unwrap_or(usize::MAX);
-        let mut rows: Vec<Row> = Vec::new();
-        let mut held = 0;
-        while let Some(batch) = self.next(session, most).await? {
-            held += memory(&batch);
-            rows.extend(batch);
-            if let Err(error) = session.check_held(held, "Fetch fewer rows at a time.") {
-                session.put_back(&name, rows);
-                session.fail(&error).await;
-                return Err(error);
+    pub fn fetch_all<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some((name, left)) = self.cursor.clone() else { return Ok(()) };
+            let most = usize::try_from(left).unwrap_or(usize::MAX);
+            let mut rows: Vec<Row> = Vec::new();
+            let mut held = 0;
+            while let Some(batch) = self.next(session, most).await? {
+                held += memory(&batch);
+                rows.extend(batch);
+                if let Err(error) = session.check_held(held, "Fetch fewer rows at a time.") {
+                    session.put_back(&name, rows);
+                    session.fail(&error).await;
+                    return Err(error);
+                }
             }
-        }
-        *self = RowStream::held(Some(self.columns.clone()), rows, CommandTag::plain("FETCH"));
-        Ok(())
+            *self = RowStream::held(Some(self.columns.clone()), rows, CommandTag::plain("FETCH"));
+            Ok(())
+        })
     }
 
     /// Gives rows back that it gave last: they come again.
@@ -200,29 +204,35 @@ impl RowStream {
     ///
     /// # Errors
     /// 53200 for more than a statement may hold, and as [`RowStream::next`]. It cannot be gone on with then.
-    pub async fn read_rest(&mut self, session: &mut Session, held: &mut usize) -> Result<(), Error> {
-        let Some(more) = &self.more else {
-            *held += self.held_bytes();
-            return Ok(());
-        };
-        if session.open.as_ref().is_none_or(|open| open.serial != more.2.serial) {
-            // Its transaction has ended: nothing can change what it shows, and nobody can see it.
-            return Ok(());
-        }
-        self.let_take(session.deadline());
-        let mut rows: Vec<Row> = Vec::new();
-        while let Some(batch) = self.own_next(session, usize::MAX).await? {
-            *held += memory(&batch);
-            rows.extend(batch);
-            let hint = "The remaining rows of a partly fetched result must be buffered in memory before the \
-                transaction changes anything. Fetch them first.";
-            if let Err(error) = session.check_held(*held, hint) {
-                session.fail(&error).await;
-                return Err(error);
+    pub fn read_rest<'a>(
+        &'a mut self,
+        session: &'a mut Session,
+        held: &'a mut usize,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(more) = &self.more else {
+                *held += self.held_bytes();
+                return Ok(());
+            };
+            if session.open.as_ref().is_none_or(|open| open.serial != more.2.serial) {
+                // Its transaction has ended: nothing can change what it shows, and nobody can see it.
+                return Ok(());
             }
-        }
-        self.put_back(rows);
-        Ok(())
+            self.let_take(session.deadline());
+            let mut rows: Vec<Row> = Vec::new();
+            while let Some(batch) = self.own_next(session, usize::MAX).await? {
+                *held += memory(&batch);
+                rows.extend(batch);
+                let hint = "The remaining rows of a partly fetched result must be buffered in memory before the \
+                transaction changes anything. Fetch them first.";
+                if let Err(error) = session.check_held(*held, hint) {
+                    session.fail(&error).await;
+                    return Err(error);
+                }
+            }
+            self.put_back(rows);
+            Ok(())
+        })
     }
 
     /// About how many bytes the rows take that are here and were not given yet.
@@ -284,34 +294,42 @@ impl CopyIn {
     ///
     /// # Errors
     /// What is wrong with the data; the transaction has failed or ended then.
-    pub async fn data(&mut self, session: &mut Session, bytes: &[u8]) -> Result<(), Error> {
-        let (run, state) = (&self.run, &mut self.state);
-        let work = async |open: &mut Open| {
-            let Body::CopyIn(plan) = &run.plan.body else { return Err(Error::internal("data for what is no COPY")) };
-            match state.data(plan, run, &mut *open.transaction, bytes).await {
-                Ok(()) => Ok(()),
-                Err(error) => Err(valid(error, &mut *open.transaction).await),
-            }
-        };
-        session.continued(&mut self.live, work).await
+    pub fn data<'a>(&'a mut self, session: &'a mut Session, bytes: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (run, state) = (&self.run, &mut self.state);
+            let work = async |open: &mut Open| {
+                let Body::CopyIn(plan) = &run.plan.body else {
+                    return Err(Error::internal("data for what is no COPY"));
+                };
+                match state.data(plan, run, &mut *open.transaction, bytes).await {
+                    Ok(()) => Ok(()),
+                    Err(error) => Err(valid(error, &mut *open.transaction).await),
+                }
+            };
+            session.continued(&mut self.live, work).await
+        })
     }
 
     /// Ends the data.
     ///
     /// # Errors
     /// As [`CopyIn::data`]; what the commit reports, outside a block.
-    pub async fn finish(self, session: &mut Session) -> Result<CommandTag, Error> {
-        let CopyIn { run, state, mut live } = self;
-        let work = async |open: &mut Open| {
-            let Body::CopyIn(plan) = &run.plan.body else { return Err(Error::internal("data for what is no COPY")) };
-            match state.finish(plan, &run, &mut *open.transaction).await {
-                Ok(rows) => Ok(rows),
-                Err(error) => Err(valid(error, &mut *open.transaction).await),
-            }
-        };
-        let rows = session.continued(&mut live, work).await?;
-        session.finish_live(&live).await?;
-        Ok(CommandTag::counted("COPY", rows))
+    pub fn finish(self, session: &mut Session) -> BoxFuture<'_, Result<CommandTag, Error>> {
+        Box::pin(async move {
+            let CopyIn { run, state, mut live } = self;
+            let work = async |open: &mut Open| {
+                let Body::CopyIn(plan) = &run.plan.body else {
+                    return Err(Error::internal("data for what is no COPY"));
+                };
+                match state.finish(plan, &run, &mut *open.transaction).await {
+                    Ok(rows) => Ok(rows),
+                    Err(error) => Err(valid(error, &mut *open.transaction).await),
+                }
+            };
+            let rows = session.continued(&mut live, work).await?;
+            session.finish_live(&live).await?;
+            Ok(CommandTag::counted("COPY", rows))
+        })
     }
 
     /// The client gave up; the error to report.
@@ -356,27 +374,29 @@ impl CopyOut {
     ///
     /// # Errors
     /// What the query reports; its transaction has failed or ended then.
-    pub async fn next(&mut self, session: &mut Session) -> Result<Option<CopyLines>, Error> {
-        if self.done {
-            return Ok(None);
-        }
-        let (run, state) = (&self.run, &mut self.state);
-        let work = async |open: &mut Open| {
-            let Body::CopyOut(plan, options) = &run.plan.body else {
-                return Err(Error::internal("data of what is no COPY"));
-            };
-            match state.next(plan, options, run, &mut *open.transaction).await {
-                Ok(None) => open.transaction.end_statement().await.map(|()| None),
-                Ok(data) => Ok(data),
-                Err(error) => Err(valid(error, &mut *open.transaction).await),
+    pub fn next<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<Option<CopyLines>, Error>> {
+        Box::pin(async move {
+            if self.done {
+                return Ok(None);
             }
-        };
-        let data = session.continued(&mut self.live, work).await?;
-        if data.is_none() {
-            self.done = true;
-            session.finish_live(&self.live).await?;
-        }
-        Ok(data)
+            let (run, state) = (&self.run, &mut self.state);
+            let work = async |open: &mut Open| {
+                let Body::CopyOut(plan, options) = &run.plan.body else {
+                    return Err(Error::internal("data of what is no COPY"));
+                };
+                match state.next(plan, options, run, &mut *open.transaction).await {
+                    Ok(None) => open.transaction.end_statement().await.map(|()| None),
+                    Ok(data) => Ok(data),
+                    Err(error) => Err(valid(error, &mut *open.transaction).await),
+                }
+            };
+            let data = session.continued(&mut self.live, work).await?;
+            if data.is_none() {
+                self.done = true;
+                session.finish_live(&self.live).await?;
+            }
+            Ok(data)
+        })
     }
 
     /// The tag, with the rows given so far.

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_backup::{Destination as _, Error as BackupError, Origin, Record, Source as _};
 use quorate_gateway::TokioTimer;
 use quorate_management::model::options::RequestId;
@@ -63,37 +64,51 @@ impl Database {
 
     /// Copies `template` into this empty database. May be called only once, and must be followed by
     /// [`Database::release_template`] on the template.
-    pub async fn copy_from(&self, template: &Database, request: RequestId) -> Result<(), BackupError> {
-        let source = template.as_template(request);
-        let epoch = retry(is_unavailable, || source.create_epoch()).await?;
-        let held = [&epoch];
-        if !retry(is_unavailable, || source.hold(&held)).await? {
-            return Err(BackupError::EpochGone);
-        }
-        let view = retry(is_unavailable, || source.view(&epoch)).await?;
-        let destination = RestoreDestination::at(self, &epoch, view.layout());
-        let (mut cursor, mut end) = (Some(Vec::new()), 0);
-        while let Some(from) = cursor {
-            let (page, next) = retry(is_unavailable, || view.page(None, &from)).await?;
-            let page = page.into_iter().map(without_settings).collect::<Result<Vec<_>, _>>()?;
-            let records: Vec<(u64, Record)> = (end..).zip(page).collect();
-            (cursor, end) = (next, end + records.len() as u64);
-            retry(is_unavailable, || destination.write(records.clone(), end)).await?;
-        }
-        retry(is_unavailable, || destination.finish(view.catalog())).await
+    pub fn copy_from<'a>(
+        &'a self,
+        template: &'a Database,
+        request: RequestId,
+    ) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            let source = template.as_template(request);
+            let epoch = retry(is_unavailable, || source.create_epoch()).await?;
+            let held = [&epoch];
+            if !retry(is_unavailable, || source.hold(&held)).await? {
+                return Err(BackupError::EpochGone);
+            }
+            let view = retry(is_unavailable, || source.view(&epoch)).await?;
+            let destination = RestoreDestination::at(self, &epoch, view.layout());
+            let (mut cursor, mut end) = (Some(Vec::new()), 0);
+            while let Some(from) = cursor {
+                let (page, next) = retry(is_unavailable, || view.page(None, &from)).await?;
+                let page = page.into_iter().map(without_settings).collect::<Result<Vec<_>, _>>()?;
+                let records: Vec<(u64, Record)> = (end..).zip(page).collect();
+                (cursor, end) = (next, end + records.len() as u64);
+                retry(is_unavailable, || destination.write(records.clone(), end)).await?;
+            }
+            retry(is_unavailable, || destination.finish(view.catalog())).await
+        })
     }
 
     /// Releases the epoch that a copy of this database has held. After a failure it is kept until it expires.
-    pub async fn release_template(&self, request: RequestId) {
-        if let Err(error) = self.as_template(request).hold(&[]).await {
-            tracing::info!(%error, "could not release the epoch of a template; it is kept until it expires");
-        }
+    pub fn release_template(&self, request: RequestId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.as_template(request).hold(&[]).await {
+                tracing::info!(%error, "could not release the epoch of a template; it is kept until it expires");
+            }
+        })
     }
 
     /// Gives a new database its owner, and the default privileges on the database in place of its template's.
-    pub async fn initialize(self: &Arc<Self>, name: &str, owner: Option<&str>) -> Result<(), Error> {
-        let is_transient = |error: &Error| matches!(error.code.class(), "40" | "57" | "58" | "08");
-        retry(is_transient, || self.try_initialize(name, owner)).await
+    pub fn initialize<'a>(
+        self: &'a Arc<Self>,
+        name: &'a str,
+        owner: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let is_transient = |error: &Error| matches!(error.code.class(), "40" | "57" | "58" | "08");
+            retry(is_transient, || self.try_initialize(name, owner)).await
+        })
     }
 
     async fn try_initialize(self: &Arc<Self>, name: &str, owner: Option<&str>) -> Result<(), Error> {
@@ -129,17 +144,19 @@ impl Database {
 
     /// The role that owns this database, for display. Waits at most `timeout` for a catalog that is known to be
     /// outdated or was never read.
-    pub async fn owner(&self, timeout: Duration) -> Option<String> {
-        let refresh = async {
-            if self.cached_catalog().version() == 0 {
-                return self.read_current_catalog().await;
-            }
-            self.begin(&TransactionOptions { read_only: true, ..Default::default() })?.catalog().await
-        };
-        let fresh = match self.inner.works_at_level_2() {
-            true => tokio::time::timeout(timeout, refresh).await.ok().and_then(Result::ok),
-            false => None,
-        };
-        fresh.unwrap_or_else(|| self.cached_catalog()).acl().database.owner.clone()
+    pub fn owner(&self, timeout: Duration) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let refresh = async {
+                if self.cached_catalog().version() == 0 {
+                    return self.read_current_catalog().await;
+                }
+                self.begin(&TransactionOptions { read_only: true, ..Default::default() })?.catalog().await
+            };
+            let fresh = match self.inner.works_at_level_2() {
+                true => tokio::time::timeout(timeout, refresh).await.ok().and_then(Result::ok),
+                false => None,
+            };
+            fresh.unwrap_or_else(|| self.cached_catalog()).acl().database.owner.clone()
+        })
     }
 }

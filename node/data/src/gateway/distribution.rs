@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Description, Distribution, Table};
 use quorate_sql::error::Error;
@@ -103,48 +104,63 @@ impl Schema for Database {
 
 impl Database {
     /// See [`Mover::reach`]. The error is for operators.
-    pub async fn reach(&self, goal: &Goal, overseer: &dyn Overseer) -> Result<Option<Vec<String>>, String> {
-        let mover = Mover { coordinator: &self.inner.coordinator, schema: self, overseer, breaks: Breaks::default() };
-        mover.reach(goal).await.map_err(|error| self.inner.error(error).message.clone())
+    pub fn reach<'a>(
+        &'a self,
+        goal: &'a Goal,
+        overseer: &'a dyn Overseer,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, String>> {
+        Box::pin(async move {
+            let mover =
+                Mover { coordinator: &self.inner.coordinator, schema: self, overseer, breaks: Breaks::default() };
+            mover.reach(goal).await.map_err(|error| self.inner.error(error).message.clone())
+        })
     }
 
     /// Lets `sets`, which must be all sets, forget the commits that each of them has known for `retention`.
-    pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
-        self.inner.coordinator.release_outcomes(sets, retention).await
+    pub fn release_outcomes<'a>(
+        &'a self,
+        sets: &'a [SetId],
+        retention: Duration,
+    ) -> BoxFuture<'a, Result<(), TxnError>> {
+        Box::pin(async move { self.inner.coordinator.release_outcomes(sets, retention).await })
     }
 
     /// Finds child rows without parents, and optionally deletes them.
-    pub async fn orphans(&self, delete: bool) -> Result<Vec<OrphanReport>, Error> {
-        own_session(&self.inner, Access::Open)?.orphans(delete).await
+    pub fn orphans(&self, delete: bool) -> BoxFuture<'_, Result<Vec<OrphanReport>, Error>> {
+        Box::pin(async move { own_session(&self.inner, Access::Open)?.orphans(delete).await })
     }
 
     /// The owner of each slot, according to the map stored in `set`.
-    pub async fn owners(&self, set: SetId) -> Result<Vec<SetId>, Error> {
-        Ok(self.inner.refresh_catalog(set).await?.map.slots().map(|(_, owner)| owner).collect())
+    pub fn owners(&self, set: SetId) -> BoxFuture<'_, Result<Vec<SetId>, Error>> {
+        Box::pin(
+            async move { Ok(self.inner.refresh_catalog(set).await?.map.slots().map(|(_, owner)| owner).collect()) },
+        )
     }
 
     /// How many rows one set owns of each table that is spread over the sets.
-    pub async fn census(&self, set: SetId) -> Result<Vec<pb::TableRows>, Error> {
-        let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
-        let mut tables: Vec<_> =
-            known.catalog.tables().filter(|table| table.distribution != Distribution::Duplicate).collect();
-        tables.sort_by_cached_key(|table| table.display_name());
-        let mut counted = Vec::new();
-        for (done, table) in tables.iter().enumerate() {
-            let share = until.saturating_duration_since(Instant::now())
-                / u32::try_from(tables.len() - done).unwrap_or(u32::MAX);
-            let (rows, at_least) = self
-                .count(&known.map, set, table, Instant::now() + share)
-                .await
-                .map_err(|error| self.inner.error(error))?;
-            counted.push(pb::TableRows {
-                table: table.display_name(),
-                rows,
-                at_least,
-                referenced_by: known.catalog.referrers(table),
-            });
-        }
-        Ok(counted)
+    pub fn census(&self, set: SetId) -> BoxFuture<'_, Result<Vec<pb::TableRows>, Error>> {
+        Box::pin(async move {
+            let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
+            let mut tables: Vec<_> =
+                known.catalog.tables().filter(|table| table.distribution != Distribution::Duplicate).collect();
+            tables.sort_by_cached_key(|table| table.display_name());
+            let mut counted = Vec::new();
+            for (done, table) in tables.iter().enumerate() {
+                let share = until.saturating_duration_since(Instant::now())
+                    / u32::try_from(tables.len() - done).unwrap_or(u32::MAX);
+                let (rows, at_least) = self
+                    .count(&known.map, set, table, Instant::now() + share)
+                    .await
+                    .map_err(|error| self.inner.error(error))?;
+                counted.push(pb::TableRows {
+                    table: table.display_name(),
+                    rows,
+                    at_least,
+                    referenced_by: known.catalog.referrers(table),
+                });
+            }
+            Ok(counted)
+        })
     }
 
     /// Counts a table's rows until the deadline. Also returns whether the count is incomplete.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_sql::error::Error;
 use quorate_sql::exec::{Build, IndexReport};
 use quorate_txn::clock::Timestamp;
@@ -20,8 +21,8 @@ const VERIFY_ATTEMPTS: usize = 3;
 
 impl Database {
     /// Compares all indexes with their tables.
-    pub async fn verify_indexes(&self) -> Result<Vec<IndexReport>, Error> {
-        verify(&self.inner).await
+    pub fn verify_indexes(&self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
+        Box::pin(async move { verify(&self.inner).await })
     }
 }
 

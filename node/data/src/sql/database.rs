@@ -85,8 +85,8 @@ impl Database {
     }
 
     /// Responds to a request from a session of any gateway.
-    pub async fn answer_session(&self, question: &[u8]) -> Option<Bytes> {
-        self.inner.answer(question).await
+    pub fn answer_session<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
+        Box::pin(async move { self.inner.answer(question).await })
     }
 
     /// Sets the list of the grid's instances.
