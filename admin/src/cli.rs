@@ -477,8 +477,8 @@ pub enum Command {
     DbBackupDelete(DeleteArgs),
     /// Back up all databases to one location.
     ///
-    /// Runs dbBackup for each database in turn, and fails if one of them fails. Repeat the command to include
-    /// databases that were created later.
+    /// Runs dbBackup for each database in turn, and fails if one of them fails. Only a continuous backup includes
+    /// databases that are created later.
     GridBackup(GridBackupArgs),
     /// Restore all databases, roles and revocations of a lost grid into a new grid.
     ///

@@ -182,6 +182,7 @@ fn answer(objects: &mut BTreeMap<String, Bytes>, method: &str, url: &Url, body: 
     let Some(key) = url.path()[1..].strip_prefix(BUCKET) else { return error(404, "NoSuchBucket") };
     let option = |name| url.query_pairs().find(|(other, _)| other == name).unwrap_or_default().1.into_owned();
     match (method, key.trim_start_matches('/')) {
+        ("GET", "") if option("delimiter") == "/" => (200, list_folders(objects, &option("prefix")).into()),
         ("GET", "") => {
             let from = option("continuation-token").max(option("start-after") + "\0");
             (200, list(objects, &option("prefix"), &from).into())
@@ -220,5 +221,15 @@ fn list(objects: &BTreeMap<String, Bytes>, prefix: &str, from: &str) -> String {
         );
     }
     listed.extend(fitting.next().map(|(key, _)| format!("<NextContinuationToken>{key}</NextContinuationToken>")));
+    format!("<ListBucketResult>{listed}</ListBucketResult>")
+}
+
+/// The answer to a listing with the delimiter `/`.
+fn list_folders(objects: &BTreeMap<String, Bytes>, prefix: &str) -> String {
+    let folders = objects.keys().filter_map(|key| Some(key.strip_prefix(prefix)?.split_once('/')?.0));
+    let mut listed = String::new();
+    for folder in std::collections::BTreeSet::from_iter(folders) {
+        let _ = write!(listed, "<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>");
+    }
     format!("<ListBucketResult>{listed}</ListBucketResult>")
 }

@@ -55,7 +55,7 @@ pub struct BackupArgs {
 /// Makes a new database, loaded and not open yet.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Name of the database that was backed up. With `--list`, omit it to list all databases.
+    /// Name of the database that was backed up, or NAME@ID as `--list` shows it. Omit it to list all databases.
     #[arg(required_unless_present = "list")]
     pub database: Option<String>,
     /// Backup location, as given to `dbBackup --to`.
@@ -85,7 +85,7 @@ pub struct RestoreArgs {
 /// The options of `dbBackupDelete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// Name of the database that was backed up. It need not exist any more.
+    /// Name of the database that was backed up, or NAME@ID as `dbRestore --list` shows it. It need not exist any more.
     pub database: String,
     /// Backup location, as given to `dbBackup --to`.
     #[arg(long, value_name = "LOCATION")]
@@ -97,6 +97,9 @@ pub struct DeleteArgs {
     /// Delete all backups of the database at the location.
     #[arg(long)]
     pub all: bool,
+    /// Encryption key, with which the backups of renamed databases are told apart.
+    #[arg(long = "key-file", value_name = "PATH")]
+    pub key_file: Option<String>,
     /// List the backups that would be deleted, and delete nothing.
     #[arg(long = "dry-run")]
     pub dry_run: bool,
@@ -111,9 +114,12 @@ pub struct GridBackupArgs {
     /// Back up only the changes since each database's last backup at the location.
     #[arg(long, group = "action")]
     pub incremental: bool,
-    /// Start a continuous backup of each database.
+    /// Start a continuous backup of each database, including those that are created later.
     #[arg(long, group = "action")]
     pub continuous: bool,
+    /// End the continuous backups to the location, also for later databases. The stored backups are kept.
+    #[arg(long, group = "action", conflicts_with_all = ["keep", "keep_hours", "with_passwords"])]
+    pub cancel: bool,
     /// Instead of taking backups, read back the latest one of each database.
     #[arg(long, group = "action", conflicts_with_all = ["keep", "keep_hours", "with_passwords"])]
     pub verify: bool,

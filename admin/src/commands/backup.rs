@@ -35,6 +35,7 @@ impl Session {
             warn_after_seconds: args.warn_after.map(|hours| u64::from(hours) * 3600),
             epoch: args.epoch,
             with_passwords: args.with_passwords,
+            whole_grid: false,
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
         let (kind, limit) = if request.action.is_empty() {
@@ -71,9 +72,11 @@ impl Session {
         let reply =
             self.grid.call(if args.list { Kind::Question } else { Kind::Change }, limit(&args.transfer), send).await?;
         if args.list {
-            self.print(&reply, || match args.database {
-                Some(_) => stored(&reply, self.zone),
-                None => stored_by_database(&reply.databases, self.zone),
+            reply.notes.iter().for_each(|text| note(&plain::text(text)));
+            self.print(&reply, || match (&args.database, &reply.databases[..]) {
+                (Some(_), []) => stored(&reply, self.zone),
+                (Some(_), [only]) => heading(only) + &stored(&reply, self.zone),
+                (_, databases) => stored_by_database(databases, self.zone),
             })?;
             return Ok(Exit::Done);
         }
@@ -87,9 +90,11 @@ impl Session {
             before_ms: args.before,
             all: args.all,
             dry_run: args.dry_run,
+            key_file: args.key_file.clone(),
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup_delete(request.clone()).await;
         let reply = self.grid.call(Kind::Change, DELETE_LIMIT, send).await?;
+        reply.notes.iter().for_each(|text| note(&plain::text(text)));
         self.print(&reply, || match (reply.stored.len(), args.dry_run) {
             (0, _) => "No backup matches; nothing was deleted\n".to_owned(),
             (_, true) => format!("{}These backups would be deleted. Nothing was changed\n", stored(&reply, self.zone)),
@@ -159,7 +164,7 @@ impl Session {
         Ok((ended, outcome))
     }
 
-    async fn await_jobs(
+    pub(super) async fn await_jobs(
         &self,
         now: pb::DbBackupReply,
         is_awaited: impl Fn(&pb::BackupJob) -> bool,
@@ -209,19 +214,29 @@ fn jobs(reply: &pb::DbBackupReply, zone: Zone) -> String {
     let row = |job: &pb::BackupJob| {
         let (epoch, time) =
             job.last_good.map(|good| (good.epoch.to_string(), zone.event(good.current_ms))).unwrap_or_default();
-        vec![job.location.clone(), job.work.clone(), epoch, time, progress(job)]
+        let location = match job.folder.is_empty() || job.folder == reply.database {
+            true => job.location.clone(),
+            false => format!("{} (folder {})", job.location, job.folder),
+        };
+        vec![location, job.work.clone(), epoch, time, progress(job)]
     };
     let columns = [text("Location"), text("Job"), number("Last good epoch"), text("As of"), text("State")];
     table::render(&columns, &reply.jobs.iter().map(row).collect::<Vec<_>>())
+}
+
+fn heading(pb::DatabaseBackups { database, id, folders, .. }: &pb::DatabaseBackups) -> String {
+    let mut line = if id.is_empty() { database.clone() } else { format!("{database}@{id}") };
+    if folders.iter().any(|folder| folder != database) {
+        line += &format!(", in folder {}", folders.join(" and "));
+    }
+    format!("Database {}\n", plain::text(&line))
 }
 
 fn stored_by_database(databases: &[pb::DatabaseBackups], zone: Zone) -> String {
     if databases.is_empty() {
         return "There is no backup at that location\n".to_owned();
     }
-    let section = |backups: &pb::DatabaseBackups| {
-        format!("Database {}\n{}", plain::text(&backups.database), backup_table(&backups.stored, zone))
-    };
+    let section = |backups: &pb::DatabaseBackups| heading(backups) + &backup_table(&backups.stored, zone);
     databases.iter().map(section).collect::<Vec<_>>().join("\n")
 }
 

@@ -11,9 +11,19 @@ use crate::table::{self, number, text};
 use crate::wait::{self, Goal};
 use crate::{Exit, plain};
 
+/// The error number with which an older release answers a request without a database.
+const NO_DATABASE: u32 = 2;
+/// The error number for a feature level that is too low.
+const NEEDS_LEVEL: u32 = 32;
+
 impl Session {
     pub(super) async fn grid_backup(&self, args: &GridBackupArgs) -> Result<Exit, Failure> {
-        let actions = [(args.incremental, "incremental"), (args.continuous, "continuous"), (args.verify, "verify")];
+        let actions = [
+            (args.incremental, "incremental"),
+            (args.continuous, "continuous"),
+            (args.verify, "verify"),
+            (args.cancel, "cancel"),
+        ];
         let options = pb::DbBackupRequest {
             location: Some(args.to.clone()),
             action: actions.into_iter().find(|(given, _)| *given).map_or("full", |(_, word)| word).to_owned(),
@@ -24,10 +34,13 @@ impl Session {
             with_passwords: args.with_passwords,
             ..Default::default()
         };
-        let send = async |mut client: pb::AdminClient<_>| client.db_status(pb::DbStatusRequest::default()).await;
-        let mut databases = self.grid.call(Kind::Question, LIMIT, send).await?.databases;
-        databases.retain(|database| database.wanted != "destroyed");
-        if databases.is_empty() {
+        if args.cancel {
+            return self.cancel_grid_backup(&options, &args.transfer).await;
+        }
+        // This comes before the list of databases, so that none is created between the two unnoticed.
+        let covers_later = args.continuous && self.cover_later_databases(&options, &args.transfer).await?;
+        let databases = self.existing_databases().await?;
+        if databases.is_empty() && !covers_later {
             return Err(refused("The grid has no database to back up", String::new()));
         }
         let (mut replies, mut failed) = (Vec::new(), Vec::new());
@@ -52,7 +65,64 @@ impl Session {
         if !args.verify && !args.with_passwords && args.transfer.key_file.is_none() {
             note("These backups contain no passwords. To save them, use -keyFile or -withPasswords");
         }
-        self.print(&serde_json::json!({ "databases": replies }), String::new)?;
+        let end = match covers_later {
+            true => "New databases are backed up too, until you run: quorate-admin gridBackup -to LOCATION -cancel\n",
+            false => "",
+        };
+        self.print(&serde_json::json!({ "databases": replies, "covers_new_databases": covers_later }), || {
+            end.to_owned()
+        })?;
+        Ok(Exit::Done)
+    }
+
+    async fn existing_databases(&self) -> Result<Vec<pb::DatabaseStatus>, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.db_status(pb::DbStatusRequest::default()).await;
+        let mut databases = self.grid.call(Kind::Question, LIMIT, send).await?.databases;
+        databases.retain(|database| database.wanted != "destroyed");
+        Ok(databases)
+    }
+
+    /// Sends a request for the whole grid. `None` if the grid's release or feature level is too old for it.
+    async fn request_for_grid(
+        &self,
+        options: &pb::DbBackupRequest,
+        transfer: &Transfer,
+    ) -> Result<Option<pb::DbBackupReply>, Failure> {
+        let request = pb::DbBackupRequest { whole_grid: true, ..options.clone() };
+        let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+        match self.grid.call(Kind::Change, limit(transfer), send).await {
+            Err(Failure::Refused(refusal)) if matches!(refusal.number, NO_DATABASE | NEEDS_LEVEL) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Returns whether the grid will back up the databases that are created from now on.
+    async fn cover_later_databases(&self, options: &pb::DbBackupRequest, transfer: &Transfer) -> Result<bool, Failure> {
+        let covers = self.request_for_grid(options, transfer).await?.is_some();
+        if !covers {
+            note(
+                "Below feature level 4, databases that are created later are not backed up. Repeat this command after \
+                 creating one, and after gridUpgrade -finalize",
+            );
+        }
+        Ok(covers)
+    }
+
+    async fn cancel_grid_backup(&self, options: &pb::DbBackupRequest, transfer: &Transfer) -> Result<Exit, Failure> {
+        let Some(reply) = self.request_for_grid(options, transfer).await? else {
+            let hint = "Cancel each job: quorate-admin dbBackup NAME -to LOCATION -cancel".to_owned();
+            return Err(refused("The management instances run a release without gridBackup -cancel", hint));
+        };
+        for database in self.existing_databases().await?.into_iter().filter(|_| !transfer.nowait) {
+            let request = pb::DbBackupRequest { database: database.name, ..Default::default() };
+            let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
+            let jobs = self.grid.call(Kind::Question, LIMIT, send).await?;
+            self.await_jobs(jobs, |job| job.state == "cancelling", transfer).await?;
+        }
+        self.print(&reply, || match reply.already {
+            true => "No continuous backup to that location is running\n".to_owned(),
+            false => "The continuous backups to that location are cancelled\n".to_owned(),
+        })?;
         Ok(Exit::Done)
     }
 

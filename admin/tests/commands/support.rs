@@ -13,7 +13,7 @@ use quorate_management::model::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse, SurvivingCopy, TransactionLocks};
 use quorate_management::service::survey::Survey;
-use quorate_management::service::{AdminService, BackupPort, Port, PortError, SetHashes};
+use quorate_management::service::{AdminService, BackupPort, BackupRun, Depth, Port, PortError, SetHashes};
 use quorate_management::service::{LiveView, Unreachable};
 use quorate_proto::admin as pb;
 use quorate_proto::admin::AdminServer;
@@ -434,15 +434,11 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn stored(&self, _: &BackupLocation) -> Result<Vec<pb::StoredBackup>, String> {
+    async fn stored(&self, _: &BackupLocation, _: Depth) -> Result<Vec<BackupRun>, String> {
         Err(alone().to_string())
     }
 
     async fn origin(&self, _: &BackupLocation, _: &str) -> Result<quorate_management::model::backup::Origin, String> {
-        Err(alone().to_string())
-    }
-
-    async fn latest(&self, _: &BackupLocation) -> Result<Option<pb::StoredBackup>, String> {
         Err(alone().to_string())
     }
 
@@ -457,7 +453,13 @@ impl BackupPort for Group {
         Err(alone().to_string())
     }
 
-    async fn delete(&self, _: &BackupLocation, _: Option<Millis>, _: bool) -> Result<Vec<pb::StoredBackup>, String> {
+    async fn delete(
+        &self,
+        _: &BackupLocation,
+        _: Option<&[String]>,
+        _: Option<Millis>,
+        _: bool,
+    ) -> Result<Vec<pb::StoredBackup>, String> {
         Err(alone().to_string())
     }
 

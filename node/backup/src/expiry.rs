@@ -56,8 +56,15 @@ impl Repository {
     pub(crate) async fn expire(&self, keep: Keep, mut losses: Losses, latest: &Manifest) -> Result<(), Error> {
         // `losses` may not know of a loss that precedes a later backup.
         let names = self.list_range(0..latest.sequence + 1).await?;
+        let mut candidates = names.clone();
+        // The chains of two concurrent writers are interleaved.
+        if names.windows(2).any(|pair| pair[0].sequence == pair[1].sequence) {
+            let mut runs = self.origins(&names).await?;
+            runs.retain(|(origin, _)| origin.as_ref() == Some(&latest.origin));
+            candidates = runs.into_iter().flat_map(|(_, run)| run).collect();
+        }
         let (mut expired, mut later, mut is_covered) = (Vec::new(), 0, false);
-        for chain in chains(&names).rev() {
+        for chain in chains(&candidates).rev() {
             let first = readable(self.manifest(chain[0]).await)?;
             let Some(first) = first.filter(|first| first.origin == latest.origin) else { continue };
             let precedes_loss = losses.take_later(&first.epoch);
@@ -71,21 +78,29 @@ impl Repository {
     }
 
     /// Deletes the chains that end before a time, except the latest chain; without a time, everything. Returns the
-    /// deleted backups, the oldest first. Needs no key.
+    /// deleted backups, the oldest first. Needs no key. In a folder that databases share, `only` limits it to the
+    /// backups of some of them.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub async fn delete_backups(&self, before_ms: Option<u64>, is_dry_run: bool) -> Result<Vec<Name>, Error> {
+    pub async fn delete_backups(
+        &self,
+        only: Option<&BTreeSet<Name>>,
+        before_ms: Option<u64>,
+        is_dry_run: bool,
+    ) -> Result<Vec<Name>, Error> {
         let names = self.list().await?;
-        let mut selected = Vec::from_iter(chains(&names));
-        let mut end = ALL.end;
+        let own = Vec::from_iter(names.iter().copied().filter(|name| only.is_none_or(|only| only.contains(name))));
+        let mut selected = Vec::from_iter(chains(&own));
+        // Another database may be writing the chunks of a later backup.
+        let mut end = if only.is_some() { own.last().map_or(0, |last| last.sequence + 1) } else { ALL.end };
         if let Some(before) = before_ms {
             end = selected.pop().map_or(0, |latest| latest[0].sequence);
             selected.retain(|chain| chain.iter().all(|name| name.time_ms < before));
         }
         if !is_dry_run {
             self.delete_chains(&names, &selected, end).await?;
-            if before_ms.is_none() {
+            if before_ms.is_none() && only.is_none() {
                 self.delete_range(DESCRIPTIONS, ALL).await?;
                 self.delete(PENDING).await?;
             }

@@ -4,8 +4,8 @@
 //! any later program. An incremental one has what differs from the one before it. It exists once its manifest does, which is written last.
 //!
 //! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order: `manifest` (what is stored), `seal`
-//! (each object's bytes), `location`, `cloud`, `repository` and `listing` (where), `take`, `restore`, and then `check`,
-//! `expiry` and `maintenance`.
+//! (each object's bytes), `location`, `cloud`, `repository`, `listing` and `origins` (where), `take`, `restore`, and
+//! then `check`, `expiry` and `maintenance`.
 
 mod check;
 mod cloud;
@@ -15,6 +15,7 @@ mod listing;
 mod location;
 mod maintenance;
 mod manifest;
+mod origins;
 mod repository;
 mod restore;
 mod seal;

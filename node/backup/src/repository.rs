@@ -1,4 +1,4 @@
-//! The backups of one database at one location: `NAME/backups/` has the manifests, `NAME/chunks/` the rows, and
+//! One folder of a backup location: `NAME/backups/` has the manifests, `NAME/chunks/` the rows, and
 //! `NAME/grid/` the latest description of the grid.
 //!
 //! An object is written whole or not at all, and is durable when that is said. One writer at a time is expected; a second one that has not noticed its
@@ -89,7 +89,8 @@ impl Repository {
     pub async fn folders(location: &str) -> Result<Vec<String>, Error> {
         let location = location.to_owned();
         let location = aside(move || Location::parse(&location)).await?;
-        let listed = location.store.list_with_delimiter(Some(&location.root)).await?;
+        let listed =
+            with_retries(|| async { Ok(location.store.list_with_delimiter(Some(&location.root)).await?) }).await?;
         Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect())
     }
 

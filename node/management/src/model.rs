@@ -4,6 +4,7 @@
 //! Field names, variant names and their order are part of the on-disk and wire formats.
 
 pub mod backup;
+pub mod backup_identity;
 pub mod blueprint;
 pub(crate) mod database;
 pub mod descriptor;

@@ -5,6 +5,7 @@
 mod access;
 mod admin;
 mod backup;
+mod backup_lookup;
 mod caller;
 mod calls;
 mod distribution;
@@ -33,4 +34,4 @@ pub use admin::{ACTIVE_TIMEOUT, AdminService};
 pub use caller::{AccessLevel, Caller};
 pub use guard::Guarded;
 pub use live::{LiveView, SILENT, Unreachable};
-pub use port::{BackupPort, Port, PortError, SetHashes};
+pub use port::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};

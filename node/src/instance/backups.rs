@@ -17,6 +17,7 @@ use quorate_data::{BackupSource, Database, RestoreDestination};
 use quorate_levels::Feature;
 use quorate_management::commands::backup::Change;
 use quorate_management::model::backup::{BackupLocation, CompletedBackup, Job, JobKind, Progress, State};
+use quorate_management::model::backup_identity::DatabaseIdentity;
 use quorate_management::model::descriptor::GridDescriptor;
 use quorate_management::model::options::Locale;
 use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
@@ -87,12 +88,17 @@ pub(super) fn name_of(backup: &str) -> Result<Name, Error> {
 
 /// How backups know a database. A locale other than the default follows the identity after a space, as JSON: a restore
 /// needs it before the database is defined. Neither ever changes.
-fn origin_of(grid: uuid::Uuid, database: &quorate_management::model::Database) -> Origin {
-    let mut identity = format!("{grid}/{}/{}", database.number, database.created_ms);
+fn origin_of(model: &Model, database: &quorate_management::model::Database) -> Origin {
+    let mut identity = DatabaseIdentity::of(model, database).to_string();
     if !database.options.locale.is_default() {
         identity += &format!(" {}", serde_json::json!(database.options.locale));
     }
     Origin { identity, lineage: database.backups.lineage }
+}
+
+/// The database that a backup is of.
+pub(super) fn identity_of(origin: &Origin) -> Option<DatabaseIdentity> {
+    DatabaseIdentity::parse(origin.identity.split(' ').next()?)
 }
 
 /// The locale of the database that a backup is of.
@@ -123,7 +129,6 @@ impl Backups {
         let mut before = std::mem::take(&mut *at_work);
         let Some(manager) = manager else { return };
         let model = manager.last_known();
-        let grid = model.grid.as_ref().map(|grid| grid.uuid).unwrap_or_default();
         for recorded in model.databases.values().filter(|recorded| recorded.target != Target::Destroyed) {
             for job in recorded.backups.jobs.iter().filter(|job| job.is_open()) {
                 let gives_up = matches!(job.state, State::Cancelling | State::Forgetting);
@@ -138,7 +143,7 @@ impl Backups {
                         database,
                         number: recorded.number,
                         name: recorded.name.clone(),
-                        origin: origin_of(grid, recorded),
+                        origin: origin_of(&model, recorded),
                         job: job.clone(),
                         progress: Mutex::new(so_far.unwrap_or_default()),
                         meter: Mutex::default(),
@@ -354,7 +359,7 @@ impl Overseer for Errand {
         let (model, own) = (self.manager.last_known(), &self.job.wish.place);
         let jobs = model.databases.values().flat_map(|database| &database.backups.jobs);
         let mut readers = jobs.filter(|job| job.is_open() && !job.wish.work.writes()).map(|job| &job.wish.place);
-        readers.any(|place| (&place.location, &place.database) == (&own.location, &own.database))
+        readers.any(|place| place.is_same_folder(own))
     }
 
     fn rejects_base(&self, base: &Manifest) -> bool {

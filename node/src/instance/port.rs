@@ -11,7 +11,7 @@ use quorate_management::model::{Database, SetId};
 use quorate_management::service::LiveView;
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
 use quorate_management::service::survey::Survey;
-use quorate_management::service::{BackupPort, Port, PortError, SetHashes};
+use quorate_management::service::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
@@ -325,13 +325,20 @@ impl BackupPort for OperatorPort {
         with_repository(async { backups::open(place).await?.probe(must_delete).await }).await
     }
 
-    async fn stored(&self, place: &BackupLocation) -> Result<Vec<pb::StoredBackup>, String> {
-        let names = with_repository(async { backups::open(place).await?.list().await }).await?;
-        Ok(names.into_iter().map(stored_backup).collect())
-    }
-
-    async fn latest(&self, place: &BackupLocation) -> Result<Option<pb::StoredBackup>, String> {
-        Ok(with_repository(async { backups::open(place).await?.latest().await }).await?.map(stored_backup))
+    async fn stored(&self, place: &BackupLocation, depth: Depth) -> Result<Vec<BackupRun>, String> {
+        let runs = with_repository(async {
+            let repository = backups::open(place).await?;
+            let names = match depth {
+                Depth::Latest => Vec::from_iter(repository.latest().await?),
+                Depth::All => repository.list().await?,
+            };
+            repository.origins(&names).await
+        });
+        let runs = runs.await?.into_iter().map(|(origin, names)| BackupRun {
+            identity: origin.as_ref().and_then(backups::identity_of),
+            backups: names.into_iter().map(stored_backup).collect(),
+        });
+        Ok(runs.collect())
     }
 
     async fn origin(&self, place: &BackupLocation, backup: &str) -> Result<backup::Origin, String> {
@@ -353,11 +360,15 @@ impl BackupPort for OperatorPort {
     async fn delete(
         &self,
         place: &BackupLocation,
+        only: Option<&[String]>,
         before: Option<Millis>,
         is_dry_run: bool,
     ) -> Result<Vec<pb::StoredBackup>, String> {
         let before = before.map(|time| u64::try_from(time).unwrap_or(0));
-        let deleted = with_repository(async { backups::open(place).await?.delete_backups(before, is_dry_run).await });
+        let only = only.map(|names| names.iter().filter_map(|name| name.parse().ok()).collect());
+        let deleted = with_repository(async {
+            backups::open(place).await?.delete_backups(only.as_ref(), before, is_dry_run).await
+        });
         Ok(deleted.await?.into_iter().map(stored_backup).collect())
     }
 

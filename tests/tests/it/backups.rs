@@ -1,6 +1,7 @@
 //! A backup is one moment of a running database, and brings it back into another grid, whatever fails on the way.
 
 mod disasters;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -196,7 +197,8 @@ async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_k
     let stored = reply(&grid, &format!("dbRestore demo -from {location} -list")).await.stored;
     assert_eq!(stored.len(), 2, "that of the database before, and the newest: {stored:?}");
     let all = reply(&grid, &format!("dbRestore -from {location} -list")).await.databases;
-    assert_eq!(all.iter().find(|backups| backups.database == "demo").map(|backups| &backups.stored), Some(&stored));
+    let all = Vec::from_iter(all.iter().map(|backups| (&*backups.database, &backups.stored[..])));
+    assert_eq!(all, [("demo", &stored[1..]), ("demo", &stored[..1])]);
     grid.admin().must(&format!("dbBackup demo -to {location} -verify")).await;
     grid.finish().await;
 }

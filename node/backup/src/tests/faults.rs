@@ -113,13 +113,13 @@ async fn the_last_backup_before_a_loss_is_kept_until_an_operator_deletes_it() {
         assert_eq!(Vec::from_iter(names.iter().map(|name| name.epoch)), [1, 2, 5]);
         assert_eq!(verify(&repository, names[1]).await, Ok(()));
 
-        assert_eq!(repository.delete_backups(Some(2), false).await.unwrap(), [], "epoch 2 needs its chain");
-        assert_eq!(repository.delete_backups(Some(99), true).await.unwrap(), names[..2]);
-        assert_eq!(repository.delete_backups(Some(99), false).await.unwrap(), names[..2]);
+        assert_eq!(repository.delete_backups(None, Some(2), false).await.unwrap(), [], "epoch 2 needs its chain");
+        assert_eq!(repository.delete_backups(None, Some(99), true).await.unwrap(), names[..2]);
+        assert_eq!(repository.delete_backups(None, Some(99), false).await.unwrap(), names[..2]);
         assert_eq!(bucket.keys("shop"), bucket.keys("/0000000006-"));
         assert_eq!(verify(&repository, names[2]).await, Ok(()));
         repository.put_description("grid", vec![1]).await.unwrap();
-        assert_eq!(repository.delete_backups(None, false).await.unwrap(), names[2..]);
+        assert_eq!(repository.delete_backups(None, None, false).await.unwrap(), names[2..]);
         assert_eq!(bucket.keys("shop"), []);
     }
 }

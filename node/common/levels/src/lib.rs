@@ -84,4 +84,9 @@ features! {
     LocalConsoleLogin = 3,
     /// A replica set accepts writes while a minority of its disks is full.
     ToleratedFullDisks = 3,
+
+    /// A continuous grid backup is recorded, and starts a job for each new database.
+    ContinuousGridBackups = 4,
+    /// A renamed database keeps its backup folder between jobs. Older binaries take a folder's name for the database's.
+    StableBackupFolders = 4,
 }

@@ -57,6 +57,7 @@ impl Model {
                 }
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
                 self.database_mut(number).isolation = *isolation;
+                self.start_grid_backups(number, at);
                 Ok(reply)
             }
             Command::CreateElements { name, instance, .. } => self.create_elements(name, instance, at),
@@ -80,6 +81,7 @@ impl Model {
             Command::Topology { change, .. } => self.change_topology(change, at),
             Command::Distribute { name, change, .. } => self.distribute(name, change, at),
             Command::Backup { name, change, .. } => self.change_backups(name, change, at),
+            Command::GridBackup { location, request, .. } => self.change_grid_backup(location, request.as_ref(), at),
             Command::Durability { name, change, .. } => self.change_durability(name, *change, at),
             Command::Databases { change, .. } => self.change_databases(change, at),
             Command::Keys { change, .. } => self.change_keys(change, at),

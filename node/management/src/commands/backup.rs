@@ -92,6 +92,18 @@ pub enum BackupError {
     /// A database that the grid has.
     #[error("gridRestore needs a grid without databases, and this one has {0}")]
     GridInUse(String),
+    /// A name, and the databases that it may mean, each as `NAME@ID`.
+    #[error("The name {} is ambiguous at that location, where it may mean: {}", .0, .1.join(", "))]
+    Ambiguous(String, Vec<String>),
+    /// A name, and the databases that had it, each as `NAME@ID`.
+    #[error("The backups that were taken under the name {} belong to a renamed database: {}", .0, .1.join(", "))]
+    Renamed(String, Vec<String>),
+    /// A name, and the database that the ID after it belongs to.
+    #[error("That ID belongs to {1}, not to a database named {0}")]
+    WrongId(String, String),
+    /// The limit.
+    #[error("The grid already has continuous backups to {0} locations")]
+    TooManyGridBackups(usize),
 }
 
 impl BackupError {
@@ -104,6 +116,8 @@ impl BackupError {
             Self::NoJob(_) => 61,
             Self::BeingCreated(_) => 64,
             Self::GridInUse(_) => 65,
+            Self::Ambiguous(..) | Self::Renamed(..) | Self::WrongId(..) => 66,
+            Self::TooManyGridBackups(_) => 67,
         }
     }
 
@@ -125,6 +139,15 @@ impl BackupError {
             Self::GridInUse(_) => {
                 "Use a new grid, or restore single databases: quorate-admin dbRestore NAME -from LOCATION".to_owned()
             }
+            Self::Renamed(name, labels) => format!(
+                "Use that name. To restore it under its old one: quorate-admin dbRestore {} -from LOCATION -as {name}",
+                labels.first().map_or("NAME@ID", String::as_str)
+            ),
+            Self::Ambiguous(..) | Self::WrongId(..) => {
+                "Name the database as NAME@ID. List all backups: quorate-admin dbRestore -from LOCATION -list"
+                    .to_owned()
+            }
+            Self::TooManyGridBackups(_) => "End one: quorate-admin gridBackup -to LOCATION -cancel".to_owned(),
             Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
         }
     }

@@ -235,6 +235,15 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// Starts or ends the continuous backup of the databases that are created from now on.
+    GridBackup {
+        /// The backup location.
+        location: String,
+        /// The job that each gets; `None` ends it.
+        request: Option<crate::model::backup::BackupRequest>,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// The durability of a database changes, or its phase.
     Durability {
         /// Its name.
@@ -332,6 +341,7 @@ impl Command {
             | Self::Topology { at_ms, .. }
             | Self::Distribute { at_ms, .. }
             | Self::Backup { at_ms, .. }
+            | Self::GridBackup { at_ms, .. }
             | Self::Durability { at_ms, .. }
             | Self::Databases { at_ms, .. }
             | Self::Roles { at_ms, .. }
@@ -350,6 +360,7 @@ impl Command {
         match self {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
+            Self::GridBackup { .. } => Feature::ContinuousGridBackups.level(),
             Self::Databases { .. } => Feature::SqlDatabases.level(),
             Self::Topology { .. }
             | Self::Distribute { .. }

@@ -99,7 +99,7 @@ impl DistributionError {
             Self::Final(_) => 54,
             Self::Seed(..) => 55,
             Self::Repeated(_) => 56,
-            // The specification words it without one.
+            // This error is printed without a number.
             Self::NoDataInstance => 0,
         }
     }

@@ -20,24 +20,40 @@ const WARN_AFTER_CONTINUOUS: u64 = 5 * 60;
 pub struct BackupLocation {
     /// A directory or a URL; it holds no secret.
     pub location: String,
-    /// The name of the database there.
+    /// The folder there. Its name need not be the current name of its database.
     pub database: String,
     /// Where management instances have the key.
     pub key_file: Option<String>,
 }
 
 impl BackupLocation {
-    /// The command that restores the latest backup here beside the database `name`.
-    pub(crate) fn restore_command(&self, name: &str) -> String {
-        const SUFFIX: &str = "_restored";
+    /// Another folder of the same location, with the same key.
+    pub(crate) fn with_folder(&self, folder: &str) -> Self {
+        Self { database: folder.to_owned(), ..self.clone() }
+    }
+
+    /// Whether both mean one folder, with any key.
+    #[must_use]
+    pub fn is_same_folder(&self, other: &Self) -> bool {
+        (&self.location, &self.database) == (&other.location, &other.database)
+    }
+
+    /// The location and the key as arguments in a shell.
+    pub(crate) fn arguments(&self) -> String {
         let quoted =
             |text: &str| match text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/:._-".contains(letter)) {
                 true => text.to_owned(),
                 false => format!("'{}'", text.replace('\'', r"'\''")),
             };
         let key = self.key_file.as_ref().map(|path| format!(" -keyFile {}", quoted(path))).unwrap_or_default();
+        quoted(&self.location) + &key
+    }
+
+    /// The command that restores the latest backup here beside the database `name`.
+    pub(crate) fn restore_command(&self, name: &str) -> String {
+        const SUFFIX: &str = "_restored";
         let stem = String::from_iter(name.chars().take(crate::model::ids::NAME_BYTES_MAX - SUFFIX.len()));
-        format!("quorate-admin dbRestore {} -from {}{key} -as {stem}{SUFFIX}", self.database, quoted(&self.location))
+        format!("quorate-admin dbRestore {name} -from {} -as {stem}{SUFFIX}", self.arguments())
     }
 }
 
@@ -190,6 +206,11 @@ impl Job {
         matches!(self.state, State::Running | State::Paused | State::Cancelling | State::Forgetting)
     }
 
+    /// Whether it is a continuous backup that has not ended.
+    pub(crate) fn is_continuous(&self) -> bool {
+        self.wish.work == JobKind::Continuous && self.is_open()
+    }
+
     /// Whether a request would take its place.
     pub(crate) fn is_like(&self, wish: &BackupRequest) -> bool {
         let (own, other) = (&self.wish.work, &wish.work);
@@ -236,6 +257,11 @@ impl Backups {
         self.jobs.iter().find(|job| matches!(job.wish.work, JobKind::Restore(_)) && job.state != State::Done)
     }
 
+    /// The latest job that takes backups to a location.
+    pub(crate) fn writer(&self, location: &str) -> Option<&Job> {
+        self.jobs.iter().find(|job| job.wish.work.writes() && job.wish.place.location == location)
+    }
+
     /// The jobs that have written a backup, each with the time up to which that is known to be current.
     pub(crate) fn sources(&self) -> impl Iterator<Item = (&Job, Millis)> {
         let writers = self.jobs.iter().filter(|job| job.wish.work.writes());
@@ -245,7 +271,7 @@ impl Backups {
     /// The backups at a place whose last verification has failed. No backup may build on them.
     pub fn unverified(&self, place: &BackupLocation) -> impl Iterator<Item = &str> {
         self.jobs.iter().filter_map(move |job| match (&job.wish.work, &job.state) {
-            (JobKind::Verify(backup), State::Failed(_)) if job.wish.place.location == place.location => Some(&**backup),
+            (JobKind::Verify(backup), State::Failed(_)) if job.wish.place.is_same_folder(place) => Some(&**backup),
             _ => None,
         })
     }

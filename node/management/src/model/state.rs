@@ -6,6 +6,7 @@ use quorate_levels::{FIRST_LEVEL, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::backup::BackupRequest;
 use super::database::{Database, Element, ReplicaSet, WITNESSED};
 use super::generation::{Generation, Position};
 use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
@@ -237,6 +238,9 @@ pub struct Model {
     /// Why the latest `CREATE DATABASE` statements failed.
     #[serde(default, skip_serializing_if = "Failures::is_empty")]
     pub(crate) failed_creations: Failures,
+    /// The continuous grid backups by location: the job that each new database gets, without its folder.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) grid_backups: BTreeMap<String, BackupRequest>,
     /// Element records by number.
     pub elements: BTreeMap<ElementNumber, Element>,
     /// The newest events, oldest first; at most [`EVENTS_MAX`].
@@ -261,6 +265,7 @@ impl Default for Model {
             instances: BTreeMap::new(),
             databases: BTreeMap::new(),
             failed_creations: Failures::new(),
+            grid_backups: BTreeMap::new(),
             elements: BTreeMap::new(),
             events: VecDeque::new(),
             next: Next { instance: 1, database: 1, element: 1 },

@@ -1,5 +1,8 @@
 //! Plans `gridRestore`: selects a backup for each database, and the latest roles and revocations.
 
+use std::collections::BTreeSet;
+
+use super::backup_names::{Owner, choose_owner};
 use crate::commands::grid_restore::{GridRestore, Source};
 use crate::model::descriptor::{DatabaseSettings, GridDescriptor, GridState};
 use crate::model::roles::{Role, Secret};
@@ -8,7 +11,8 @@ use crate::model::{DatabaseNumber, Model};
 /// One folder of a location.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder {
-    pub(crate) source: Option<Source>,
+    /// The selected backup of each database in it.
+    pub(crate) sources: Vec<(Owner, Source)>,
     pub(crate) description: Option<GridDescriptor>,
 }
 
@@ -39,27 +43,36 @@ fn latest_state(folders: &[Folder]) -> Option<GridState> {
     Some(state)
 }
 
-/// The latest backup of a database. Its folder may have an earlier name of the database, or date from an earlier grid.
-fn source_of<'a>(folders: &'a [Folder], state: &GridState, number: DatabaseNumber) -> Option<&'a Source> {
-    let candidates = folders.iter().filter_map(|folder| {
-        let source = folder.source.as_ref()?;
-        match folder.description.as_ref().filter(|description| description.grid.uuid == state.uuid) {
-            Some(description) => (description.database == number).then_some((true, source)),
-            None => (source.wish.place.database == state.databases[&number].name).then_some((false, source)),
-        }
+fn is_own(owner: &Owner, state: &GridState, number: DatabaseNumber) -> bool {
+    owner.identity.is_some_and(|identity| (identity.grid, identity.number) == (state.uuid, number))
+}
+
+/// The latest backup of a database, or else that of its predecessor with the same name.
+fn source_of<'a>(folders: &'a [Folder], state: &GridState, number: DatabaseNumber) -> Option<&'a (Owner, Source)> {
+    let mut sources = Vec::from_iter(folders.iter().flat_map(|folder| &folder.sources));
+    sources.sort_by_key(|(_, source)| std::cmp::Reverse(source.time_ms));
+    if let Some(own) = sources.iter().find(|(owner, _)| is_own(owner, state, number)) {
+        return Some(own);
+    }
+    // A dropped database stands in only for a time before its successor's first backup.
+    let mut descriptions = folders.iter().filter_map(|folder| folder.description.as_ref());
+    let has_later = descriptions.any(|it| (it.grid.uuid, it.database) == (state.uuid, number));
+    sources.retain(|(owner, _)| {
+        owner.name == state.databases[&number].name
+            && (has_later || owner.identity.is_none_or(|identity| identity.grid != state.uuid))
     });
-    candidates.max_by_key(|(is_own, source)| (*is_own, source.time_ms)).map(|(_, source)| source)
+    let chosen = choose_owner(&Vec::from_iter(sources.iter().map(|(owner, source)| (owner, source.time_ms))))?;
+    Some(sources[chosen])
 }
 
 impl Plan {
     /// Plans a restore into the grid of `model`. `seed` is used if the lost grid was secured.
     pub(crate) fn new(model: &Model, folders: &[Folder], seed: Secret) -> Plan {
-        let sources = || folders.iter().filter_map(|folder| folder.source.as_ref());
         let mut plan = Plan::default();
         let Some(state) = latest_state(folders) else {
-            let settings =
-                |source: &Source| DatabaseSettings { name: source.wish.place.database.clone(), ..Default::default() };
-            plan.restore.databases = sources().map(|source| (settings(source), source.clone())).collect();
+            let latest = folders.iter().filter_map(|folder| folder.sources.iter().max_by_key(|(_, it)| it.time_ms));
+            let settings = |owner: &Owner| DatabaseSettings { name: owner.name.clone(), ..Default::default() };
+            plan.restore.databases = latest.map(|(owner, source)| (settings(owner), source.clone())).collect();
             plan.notes.push(
                 "These backups were taken below feature level 3 and contain no roles, revocations or database \
                  options. Create the roles again, and run gridSecure if the grid needs passwords"
@@ -67,19 +80,22 @@ impl Plan {
             );
             return plan;
         };
+        let mut unused = BTreeSet::from_iter(folders.iter().flat_map(|folder| &folder.sources).map(|(owner, _)| owner));
         for (number, settings) in &state.databases {
-            match source_of(folders, &state, *number) {
-                Some(source) => plan.restore.databases.push((settings.clone(), source.clone())),
-                None => plan.missing.push(settings.name.clone()),
+            let Some((owner, source)) = source_of(folders, &state, *number) else {
+                plan.missing.push(settings.name.clone());
+                continue;
+            };
+            if !is_own(owner, &state, *number) {
+                let (name, label) = (&settings.name, owner.label());
+                plan.notes.push(format!("Database {name} is restored from {label}, an earlier database of that name"));
             }
+            unused.remove(owner);
+            plan.restore.databases.push((settings.clone(), source.clone()));
         }
-        for unused in sources().filter(|source| plan.restore.databases.iter().all(|(_, used)| used != *source)) {
-            plan.notes.push(format!(
-                "The backups in folder {} are left out, because their database was dropped or renamed; dbRestore can \
-                 restore them",
-                unused.wish.place.database
-            ));
-        }
+        plan.notes.extend(unused.into_iter().map(Owner::label).map(|label| {
+            format!("The backups of {label} are left out, because it was dropped; dbRestore can restore them")
+        }));
         plan.add_notes(model, &state);
         let GridState { roles, revoked, is_secured, .. } = state;
         plan.restore = GridRestore { roles, revoked, seed: is_secured.then_some(seed), ..plan.restore };

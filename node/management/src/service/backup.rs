@@ -1,7 +1,8 @@
-//! `dbBackup` and `dbBackupDelete`: from an operator's words to jobs, and from those to what the operator is shown.
+//! `dbBackup`, `gridBackup` and `dbBackupDelete`: turns requests into jobs, and jobs into replies.
 //!
 //! A location is tried before anything is recorded, so that what is wrong with it is the answer to the command.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -9,13 +10,16 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::port::{Port, PortError};
+use super::backup_lookup::{Found, RestorePoint};
+use super::port::{Depth, Port, PortError};
 use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::backup::{BackupLocation, BackupRequest, CompletedBackup, Job, JobKind, Progress, State};
+use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Model};
+use crate::planning::backup_names::{LocationIndex, Owner, Selector};
 
 /// The longest location, or name of a key file, in bytes.
 const LOCATION_BYTES_MAX: usize = 2048;
@@ -23,12 +27,20 @@ const LOCATION_BYTES_MAX: usize = 2048;
 /// Time limit for looking up the latest backup before a recovery.
 const ADVICE_TIME: Duration = Duration::from_secs(10);
 
+/// The folder in which a location is tried for databases that do not exist yet. It is no valid database name.
+const PROBE_FOLDER: &str = ".probe";
+
 pub(super) fn unusable(why: String) -> Refused {
     BackupError::Unusable(why).into()
 }
 
-pub(super) fn place(location: &str, database: &str, key_file: Option<&String>) -> Result<BackupLocation, Refused> {
-    crate::commands::validation::check_name("Database", database)?;
+pub(super) fn selector(text: &str) -> Result<Selector<'_>, Refused> {
+    let selector = Selector::parse(text);
+    crate::commands::validation::check_name("Database", selector.name).map(|()| selector)
+}
+
+/// A location and its key, without a folder.
+pub(super) fn location_root(location: &str, key_file: Option<&String>) -> Result<BackupLocation, Refused> {
     if [location].into_iter().chain(key_file.map(String::as_str)).any(|text| text.len() > LOCATION_BYTES_MAX) {
         return Err(unusable(format!(
             "a location or key file path must not be longer than {LOCATION_BYTES_MAX} bytes"
@@ -36,13 +48,13 @@ pub(super) fn place(location: &str, database: &str, key_file: Option<&String>) -
     }
     Ok(BackupLocation {
         location: normalize_location(location).to_owned(),
-        database: database.to_owned(),
+        database: String::new(),
         key_file: key_file.cloned(),
     })
 }
 
 /// So that two spellings are one location.
-pub(super) fn normalize_location(location: &str) -> &str {
+fn normalize_location(location: &str) -> &str {
     Some(location.trim_end_matches('/')).filter(|trimmed| !trimmed.is_empty()).unwrap_or(location)
 }
 
@@ -50,9 +62,45 @@ pub(super) fn per_second(mib: Option<u32>) -> u64 {
     u64::from(mib.unwrap_or(0)) << 20
 }
 
+fn job_request(asked: &pb::DbBackupRequest, place: BackupLocation, work: JobKind) -> BackupRequest {
+    BackupRequest {
+        place,
+        work,
+        keep: asked.keep.map(|keep| keep.max(1)),
+        keep_seconds: asked.keep_seconds,
+        bandwidth: per_second(asked.bandwidth),
+        warn_after: asked.warn_after_seconds,
+        with_passwords: asked.with_passwords,
+    }
+}
+
+/// The folders that a deletion affects. One that other databases use too comes with the backups that may go.
+fn deletion_targets(
+    index: &LocationIndex<'_>,
+    selector: Selector<'_>,
+    found: &Found,
+) -> BTreeMap<String, Option<Vec<String>>> {
+    let mut targets = BTreeMap::new();
+    for folder in index.folders.keys() {
+        let own = Vec::from_iter(found.series.iter().filter(|series| series.folder == *folder));
+        // A folder without backups can hold the chunks of an unfinished one.
+        if own.is_empty() && !index.expects(folder, selector) {
+            continue;
+        }
+        let is_shared = found.others.iter().any(|(other, _)| other == folder)
+            || index.writers(folder).any(|(database, _)| !selector.matches(&Owner::of(index.model, database)));
+        let names = own.iter().flat_map(|series| &series.backups).map(|backup| backup.name.clone());
+        targets.insert(folder.clone(), is_shared.then(|| names.collect()));
+    }
+    targets
+}
+
 impl<P: Port> AdminService<P> {
     pub(super) async fn backup(&self, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
         let (name, model) = (&asked.database, self.port.read().await?);
+        if asked.whole_grid {
+            return self.grid_backup(&model, asked).await;
+        }
         model.existing(name)?;
         let order = match asked.action.as_str() {
             "" => None,
@@ -68,15 +116,102 @@ impl<P: Port> AdminService<P> {
         self.jobs(name, None).await
     }
 
+    /// Starts the continuous backup of later databases, or cancels that of all.
+    async fn grid_backup(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
+        let root = location_root(asked.location.as_deref().unwrap_or_default(), asked.key_file.as_ref())?;
+        let location = root.location.clone();
+        let command = |request| Command::GridBackup { location: location.clone(), request, at_ms: self.port.now_ms() };
+        let already = match asked.action.as_str() {
+            "continuous" => {
+                let command = command(Some(job_request(asked, root.clone(), JobKind::Continuous)));
+                model.clone().apply(&command)?;
+                self.probe(asked, &root.with_folder(PROBE_FOLDER)).await?;
+                self.propose_checked(command).await?
+            }
+            "cancel" => {
+                let mut already =
+                    !model.grid_backups.contains_key(&location) || self.propose_checked(command(None)).await?;
+                let model = self.port.read().await?;
+                for (database, _) in
+                    Vec::from_iter(model.backup_writers(&location).filter(|(_, job)| job.is_continuous()))
+                {
+                    let cancel = Change::Steer { location: Some(location.clone()), order: JobControl::Cancel };
+                    already &= self.record(&database.name, cancel).await?;
+                }
+                already
+            }
+            other => return Err(PortError::Failed(format!("unknown gridBackup action {other:?}"))),
+        };
+        Ok(pb::DbBackupReply { already, ..Default::default() })
+    }
+
+    async fn probe(&self, asked: &pb::DbBackupRequest, place: &BackupLocation) -> Result<(), Refused> {
+        self.port.probe(place, asked.keep.is_some() || asked.keep_seconds.is_some()).await.map_err(unusable)
+    }
+
+    /// The folder for a database's next backup: the one that it has, or else its name, or else a unique one.
+    async fn folder_for(&self, model: &Model, database: &Database, root: &BackupLocation) -> BackupLocation {
+        let is_free = |place: &BackupLocation| model.rival_writers(database, place).next().is_none();
+        if let Some(job) = database.backups.writer(&root.location)
+            && (job.is_open() || (model.reserves_folder(job) && is_free(&job.wish.place)))
+        {
+            return root.with_folder(&job.wish.place.database);
+        }
+        let (named, identity) = (root.with_folder(&database.name), DatabaseIdentity::of(model, database));
+        // The description that a backup replaces may be the only record of a dropped database's last name.
+        let description = self.port.description(&named).await.ok().flatten();
+        let is_of_renamed = description.is_some_and(|it| {
+            (it.grid.uuid, it.database) != (identity.grid, identity.number)
+                && it.grid.databases.get(&it.database).is_some_and(|owner| owner.name != database.name)
+        });
+        if is_free(&named) && !is_of_renamed {
+            named
+        } else {
+            root.with_folder(&identity.unique_folder(&database.name))
+        }
+    }
+
+    /// One of the database's own backups. If it has none at the location, one of those that it was restored from.
+    async fn backup_to_verify(
+        &self,
+        model: &Model,
+        database: &Database,
+        root: BackupLocation,
+        epoch: Option<u64>,
+    ) -> Result<(BackupLocation, String), Refused> {
+        let (index, id) = (self.list_folders(model, root).await?, DatabaseIdentity::of(model, database).id());
+        let point = RestorePoint { epoch, time_ms: None };
+        let not_found = match self.choose(&index, Selector { name: &database.name, id: Some(&id) }, point).await {
+            Err(refused @ Refused::Backup(BackupError::NoBackup(..))) => refused,
+            chosen => return chosen.map(|choice| (choice.place, choice.backup.name)),
+        };
+        for wish in database.backups.jobs.iter().map(|job| &job.wish) {
+            if let JobKind::Restore(restored) = &wish.work
+                && wish.place.location == index.root.location
+            {
+                let all = self.read_series(&index, &wish.place.database, Depth::All).await.map_err(unusable)?;
+                let source = all.iter().find(|series| series.backups.iter().any(|backup| backup.name == *restored));
+                // Later backups of a database that still exists say nothing about its copy.
+                if let Some(backup) =
+                    source.filter(|series| !series.owner.exists).and_then(|series| point.select(series))
+                {
+                    return Ok((index.root.with_folder(&wish.place.database), backup.name.clone()));
+                }
+            }
+        }
+        Err(not_found)
+    }
+
     async fn start(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
         require("A backup", Feature::Backups.level(), model.level)?;
         if asked.with_passwords {
             require("Saving passwords in a backup", Feature::GridBackups.level(), model.level)?;
         }
         let name = &asked.database;
-        let place = place(asked.location.as_deref().unwrap_or_default(), name, asked.key_file.as_ref())?;
+        let database = model.existing(name)?;
+        let mut place = location_root(asked.location.as_deref().unwrap_or_default(), asked.key_file.as_ref())?;
         let is_there = |job: &&Job| job.is_open() && job.wish.place.location == place.location;
-        let under_way = model.existing(name)?.backups.jobs.iter().find(is_there);
+        let under_way = database.backups.jobs.iter().find(is_there);
         if let Some((job, mib)) = under_way.zip(asked.bandwidth) {
             let (location, order) = (Some(place.location.clone()), JobControl::Limit(per_second(Some(mib))));
             self.record(name, Change::Steer { location, order }).await?;
@@ -89,22 +224,18 @@ impl<P: Port> AdminService<P> {
             "full" => JobKind::Full,
             "incremental" => JobKind::Incremental,
             "continuous" => JobKind::Continuous,
-            "verify" => JobKind::Verify(self.choose(&place, asked.epoch, None).await?.0.name),
+            "verify" => {
+                let backup;
+                (place, backup) = self.backup_to_verify(model, database, place, asked.epoch).await?;
+                JobKind::Verify(backup)
+            }
             other => return Err(PortError::Failed(format!("unknown dbBackup action {other:?}"))),
         };
         if work.writes() {
-            self.port.probe(&place, asked.keep.is_some() || asked.keep_seconds.is_some()).await.map_err(unusable)?;
+            place = self.folder_for(model, database, &place).await;
+            self.probe(asked, &place).await?;
         }
-        let (keep, bandwidth) = (asked.keep.map(|keep| keep.max(1)), per_second(asked.bandwidth));
-        let wish = BackupRequest {
-            place,
-            work,
-            keep,
-            keep_seconds: asked.keep_seconds,
-            bandwidth,
-            warn_after: asked.warn_after_seconds,
-            with_passwords: asked.with_passwords,
-        };
+        let wish = job_request(asked, place, work);
         let already = self.record(name, Change::Start(wish.clone())).await?;
         let mut notes = Vec::new();
         if wish.work == JobKind::Full && under_way.is_some_and(|job| job.wish.work == JobKind::Continuous) {
@@ -123,16 +254,31 @@ impl<P: Port> AdminService<P> {
         &self,
         asked: &pb::DbBackupDeleteRequest,
     ) -> Result<pb::DbBackupReply, PortError> {
-        let (model, place) = (self.port.read().await?, place(&asked.location, &asked.database, None)?);
+        let (model, selector) = (self.port.read().await?, selector(&asked.database)?);
         if asked.all == asked.before_ms.is_some() {
             return Err(PortError::Failed("specify either a time or all backups".to_owned()));
         }
-        let is_here =
-            |job: &&Job| (&job.wish.place.location, &job.wish.place.database) == (&place.location, &place.database);
+        let index = self.read_index(&model, location_root(&asked.location, asked.key_file.as_ref())?).await?;
+        let mut found = self.find_backups(&index, selector, Depth::All).await?;
+        found.check_deletable(selector).map_err(Refused::from)?;
+        found.notes.extend(found.series.iter().map(|series| match series.owner.identity {
+            Some(_) => format!("Database {}, in folder {}", series.owner.label(), series.folder),
+            None => format!(
+                "Folder {} is unreadable without its -keyFile, and may belong to a renamed database",
+                series.folder
+            ),
+        }));
+        let (targets, location) = (deletion_targets(&index, selector, &found), &index.root.location);
+        // Jobs may have started during the search.
+        let model = self.port.read().await?;
+        let is_here = |job: &&Job| job.wish.place.location == *location;
         let databases = model.databases.values().filter(|database| database.target != Target::Destroyed);
         let jobs =
             databases.flat_map(|database| database.backups.jobs.iter().filter(is_here).map(move |job| (database, job)));
-        let jobs = Vec::from_iter(jobs);
+        let jobs = Vec::from_iter(jobs.filter(|(database, job)| match job.wish.work.writes() {
+            true => selector.matches(&Owner::of(&model, database)),
+            false => targets.contains_key(&job.wish.place.database),
+        }));
         // A writer needs only the latest chain.
         if let Some((database, job)) =
             jobs.iter().find(|(_, job)| job.is_open() && (asked.all || !job.wish.work.writes()))
@@ -141,15 +287,22 @@ impl<P: Port> AdminService<P> {
                 Refused::from(BackupError::Running(database.name.clone(), job.wish.work.word().to_owned())).into()
             );
         }
-        let stored = self.port.delete(&place, asked.before_ms, asked.dry_run).await.map_err(unusable)?;
+        let mut stored = Vec::new();
+        for (folder, only) in &targets {
+            let place = index.root.with_folder(folder);
+            stored.extend(
+                self.port.delete(&place, only.as_deref(), asked.before_ms, asked.dry_run).await.map_err(unusable)?,
+            );
+        }
+        stored.sort_by_key(|backup| backup.time_ms);
         if asked.all && !asked.dry_run {
             // Otherwise the status would still show a good backup there.
             for (database, _) in jobs.iter().filter(|(_, job)| job.wish.work.writes()) {
-                let location = Some(place.location.clone());
+                let location = Some(location.clone());
                 self.record(&database.name, Change::Steer { location, order: JobControl::Cancel }).await?;
             }
         }
-        Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() })
+        Ok(pb::DbBackupReply { database: asked.database.clone(), stored, notes: found.notes, ..Default::default() })
     }
 
     /// Adds the latest backup to the description of a loss, unless the surviving copies are newer.
@@ -159,10 +312,14 @@ impl<P: Port> AdminService<P> {
     ) -> Result<pb::DbDistributeReply, PortError> {
         let Some(loss) = &mut reply.loss else { return Ok(reply) };
         let model = self.port.read().await?;
+        let database = model.existing(&reply.database)?;
+        let identity = Some(DatabaseIdentity::of(&model, database));
         // The model's record of a continuous backup is up to a minute old.
-        let latest = model.existing(&reply.database)?.backups.sources().map(|(job, recorded_ms)| async move {
-            match tokio::time::timeout(ADVICE_TIME, self.port.latest(&job.wish.place)).await {
-                Ok(Ok(latest)) => Some((&job.wish.place, latest?.time_ms)),
+        let latest = database.backups.sources().map(|(job, recorded_ms)| async move {
+            match tokio::time::timeout(ADVICE_TIME, self.port.stored(&job.wish.place, Depth::Latest)).await {
+                Ok(Ok(runs)) if runs.iter().all(|run| run.identity == identity) => {
+                    Some((&job.wish.place, runs.last()?.backups.last()?.time_ms))
+                }
                 _ => Some((&job.wish.place, recorded_ms)),
             }
         });
@@ -179,7 +336,10 @@ impl<P: Port> AdminService<P> {
 
     /// Whether it was so already.
     pub(super) async fn record(&self, name: &str, change: Change) -> Result<bool, PortError> {
-        let command = Command::Backup { name: name.to_owned(), change, at_ms: self.port.now_ms() };
+        self.propose_checked(Command::Backup { name: name.to_owned(), change, at_ms: self.port.now_ms() }).await
+    }
+
+    async fn propose_checked(&self, command: Command) -> Result<bool, PortError> {
         // An older binary, which may manage beside this one, must not find it in the log.
         Model::clone(&*self.port.read().await?).apply(&command)?;
         Ok(matches!(self.port.propose(command).await??, Reply::Already { .. }))
@@ -224,6 +384,7 @@ fn shown(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
     pb::BackupJob {
         run: job.run,
         location: job.wish.place.location.clone(),
+        folder: job.wish.place.database.clone(),
         work: job.wish.work.word().to_owned(),
         state: state.to_owned(),
         message,

@@ -227,8 +227,8 @@ fn is_under_way(model: &Model, database: &Database, wish: &pb::DbDistributeReque
     Err(DistributionError::Repeated(database.name.clone()).into())
 }
 
-/// The specification's lines for what was applied: first in the order and the words of the request, then what was
-/// marked before.
+/// The output lines for the applied changes: those of the request, in its order and with its names, and then those
+/// that were marked before.
 fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &PendingChanges) -> Vec<String> {
     let name = |number: &InstanceNumber| model.instances.get(number).map(Instance::full_name).unwrap_or_default();
     let number = |name: &String| model.named_instance(name).ok().map(|instance| instance.number);

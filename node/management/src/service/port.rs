@@ -12,6 +12,7 @@ use super::messages::{InstanceRequest, InstanceResponse};
 use super::survey::Survey;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::backup::{BackupLocation, Origin, Progress};
+use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::descriptor::GridDescriptor;
 use crate::model::distribution;
 use crate::model::generation::Position;
@@ -150,6 +151,24 @@ pub trait Port: BackupPort + Send + Sync + 'static {
     fn audit(&self, entry: &str);
 }
 
+/// Which backups of a folder are listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Only the latest, which takes few requests.
+    Latest,
+    /// All.
+    All,
+}
+
+/// Consecutive backups of one database.
+#[derive(Clone, Debug)]
+pub struct BackupRun {
+    /// `None` if the manifest is damaged or needs another key.
+    pub identity: Option<DatabaseIdentity>,
+    /// The oldest first.
+    pub backups: Vec<pb::StoredBackup>,
+}
+
 /// The service's access to epochs and backups. Errors are for operators.
 pub trait BackupPort {
     /// The epochs of a database that is loaded.
@@ -159,10 +178,11 @@ pub trait BackupPort {
     fn probe(&self, place: &BackupLocation, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
 
     /// The backups at a place, the oldest first.
-    fn stored(&self, place: &BackupLocation) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
-
-    /// The latest backup at a place.
-    fn latest(&self, place: &BackupLocation) -> impl Future<Output = Result<Option<pb::StoredBackup>, String>> + Send;
+    fn stored(
+        &self,
+        place: &BackupLocation,
+        depth: Depth,
+    ) -> impl Future<Output = Result<Vec<BackupRun>, String>> + Send;
 
     /// Reads the manifest of a backup.
     fn origin(&self, place: &BackupLocation, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
@@ -176,10 +196,11 @@ pub trait BackupPort {
     /// The names of the folders at a location.
     fn folders(&self, location: &str) -> impl Future<Output = Result<Vec<String>, String>> + Send;
 
-    /// Deletes the backups before a time, or all, and returns them.
+    /// Deletes the backups before a time, or all, and returns them. `only` limits it to the backups with these names.
     fn delete(
         &self,
         place: &BackupLocation,
+        only: Option<&[String]>,
         before: Option<Millis>,
         is_dry_run: bool,
     ) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;

@@ -1,24 +1,26 @@
 //! `dbRestore` and `gridRestore`: selects backups, and starts the jobs that restore them.
 
+use std::collections::BTreeMap;
+
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup::{normalize_location, per_second, place, unusable};
-use super::port::{Port, PortError};
-use crate::commands::backup::{BackupError, Change};
+use super::backup::{location_root, per_second, selector, unusable};
+use super::backup_lookup::{Choice, FOLDERS_AT_ONCE, RestorePoint, Series};
+use super::port::{Depth, Port, PortError};
+use crate::commands::backup::Change;
 use crate::commands::grid_restore::{GridRestore, Source};
-use crate::commands::validation::{check_name, require};
+use crate::commands::validation::require;
 use crate::commands::{Command, Refused, databases};
-use crate::model::backup::{BackupLocation, BackupRequest, JobKind, Origin};
+use crate::model::backup::{BackupRequest, JobKind};
+use crate::model::backup_identity::name_in_folder;
 use crate::model::descriptor::GridDescriptor;
 use crate::model::roles::Secret;
-use crate::model::{Database, Millis, Model};
+use crate::model::{Database, Model};
+use crate::planning::backup_names::{LocationIndex, Owner, Selector};
 use crate::planning::grid_restore::{Folder, Plan};
-
-/// Folders of a location that are read concurrently.
-const FOLDERS_AT_ONCE: usize = 8;
 
 /// Roles that a note names.
 const ROLES_NAMED_MAX: usize = 20;
@@ -57,120 +59,141 @@ fn is_restored_from(database: &Database, source: &Source) -> bool {
     database.backups.jobs.iter().any(|job| is_restore(&job.wish))
 }
 
+/// Tells the operator if a name may not have selected the database that they expect.
+fn identity_note(model: &Model, selector: Selector<'_>, choice: &Choice) -> Option<String> {
+    let (name, label, first_name) = (selector.name, choice.owner.label(), name_in_folder(&choice.place.database));
+    if selector.id.is_some() {
+        (choice.owner.name != name).then(|| format!("This backup is of {label}, whose last known name is not {name}"))
+    } else if !choice.owner.exists && model.existing(name).is_ok() {
+        Some(format!("This backup is of {label}, which is not the database that is now named {name} in this grid"))
+    } else {
+        (first_name != name).then(|| format!("This backup is of {label}, which was named {first_name} before"))
+    }
+}
+
+/// Merges the folders of each database for a listing. Of the databases with one name, the newest comes first.
+fn by_database(all: Vec<Series>) -> Vec<pb::DatabaseBackups> {
+    let mut databases = BTreeMap::<Owner, pb::DatabaseBackups>::new();
+    for series in all {
+        let listed = databases.entry(series.owner).or_default();
+        listed.folders.push(series.folder);
+        listed.stored.extend(series.backups);
+        listed.stored.sort_by_key(|backup| backup.time_ms);
+    }
+    let named = |(owner, listed): (Owner, _)| pb::DatabaseBackups {
+        id: owner.id().unwrap_or_default(),
+        database: owner.name,
+        ..listed
+    };
+    let mut listed = Vec::from_iter(databases.into_iter().rev().map(named));
+    listed.sort_by(|left, right| left.database.cmp(&right.database));
+    listed
+}
+
+/// The folders that `gridRestore` reads. `skip` names databases, or else folders.
+fn folders_to_restore(index: &LocationIndex<'_>, skip: &[String]) -> Vec<String> {
+    let is_database = |name: &str| index.folders.keys().any(|folder| index.name_of_folder(folder) == name);
+    let is_skipped = |folder: &str| {
+        skip.iter().any(|name| name == index.name_of_folder(folder) || (name == folder && !is_database(name)))
+    };
+    index.folders.keys().filter(|folder| !is_skipped(folder)).cloned().collect()
+}
+
 impl<P: Port> AdminService<P> {
     pub(super) async fn restore(&self, asked: &pb::DbRestoreRequest) -> Result<pb::DbBackupReply, PortError> {
-        let model = self.port.read().await?;
-        if asked.list && asked.database.is_empty() {
-            return Ok(pb::DbBackupReply { databases: self.list_databases(asked).await?, ..Default::default() });
-        }
-        let place = place(&asked.location, &asked.database, asked.key_file.as_ref())?;
+        let (model, root) = (self.port.read().await?, location_root(&asked.location, asked.key_file.as_ref())?);
         if asked.list {
-            let stored = self.port.stored(&place).await.map_err(unusable)?;
-            return Ok(pb::DbBackupReply { database: asked.database.clone(), stored, ..Default::default() });
+            return Ok(self.list_backups(&self.read_index(&model, root).await?, &asked.database).await?);
         }
+        let selector = selector(&asked.database)?;
         require("A restore", Feature::Backups.level(), model.level)?;
-        let name = asked.new_name.as_ref().unwrap_or(&asked.database);
+        let index = self.read_index(&model, root).await?;
+        let point = RestorePoint { epoch: asked.epoch, time_ms: asked.time_ms };
+        let choice = self.choose(&index, selector, point).await?;
+        let name = asked.new_name.as_deref().unwrap_or(selector.name);
         let begun = model.database(name).and_then(|database| database.backups.incomplete());
         // A repetition continues with the backup that was the latest then.
-        let (work, origin) = match begun.filter(|_| asked.epoch.is_none() && asked.time_ms.is_none()) {
-            Some(job) => (job.wish.work.clone(), Origin::default()),
-            None => {
-                let (backup, origin) = self.choose(&place, asked.epoch, asked.time_ms).await?;
-                (JobKind::Restore(backup.name), origin)
-            }
-        };
-        let wish = BackupRequest { bandwidth: per_second(asked.bandwidth), ..BackupRequest::new(place, work) };
-        let (mut change, mut notes) = (Change::Start(wish.clone()), Vec::new());
+        let work =
+            match begun.filter(|job| point.depth() == Depth::Latest && job.wish.place.is_same_folder(&choice.place)) {
+                Some(job) => job.wish.work.clone(),
+                None => JobKind::Restore(choice.backup.name.clone()),
+            };
+        let wish =
+            BackupRequest { bandwidth: per_second(asked.bandwidth), ..BackupRequest::new(choice.place.clone(), work) };
+        let (mut change, mut notes) = (Change::Start(wish.clone()), choice.notes.clone());
         if begun.is_none() {
+            notes.extend(identity_note(&model, selector, &choice));
             // The rows matter more than the description.
-            let description = self.port.description(&wish.place).await.unwrap_or_else(|why| {
+            if let Some(Err(why)) = index.folders.get(&wish.place.database) {
                 notes.push(format!("The roles and settings in the backup could not be read: {why}"));
-                None
-            });
-            notes.extend(description.as_ref().and_then(|description| missing_roles(&model, description)));
-            let isolation = description.and_then(|it| it.grid.databases.get(&it.database)?.isolation);
+            }
+            let described = choice.owner.identity.and_then(|identity| index.described(identity.grid, identity.number));
+            notes.extend(described.and_then(|(description, _)| missing_roles(&model, description)));
+            let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
                 wish: wish.clone(),
-                lineage: origin.lineage,
-                replica_sets: asked.replica_sets.or(Some(origin.replica_sets)),
-                locale: origin.locale,
+                lineage: choice.origin.lineage,
+                replica_sets: asked.replica_sets.or(Some(choice.origin.replica_sets)),
+                locale: choice.origin.locale,
                 isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
-            let command = Command::Backup { name: name.clone(), change: change.clone(), at_ms: 0 };
+            let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };
             check_placement(&*self.port.read().await?, &command)?;
         }
         let already = self.record(name, change).await?;
         Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&wish)).await? })
     }
 
-    /// The backups of every database at a location.
-    async fn list_databases(&self, asked: &pb::DbRestoreRequest) -> Result<Vec<pb::DatabaseBackups>, Refused> {
-        let names = self.database_folders(&asked.location).await?;
-        let lists = futures::stream::iter(names).map(|database| async move {
-            let place = place(&asked.location, &database, asked.key_file.as_ref())?;
-            let stored = self.port.stored(&place).await.map_err(unusable)?;
-            Ok::<_, Refused>(pb::DatabaseBackups { database, stored })
-        });
-        let mut databases: Vec<_> = lists.buffered(FOLDERS_AT_ONCE).try_collect().await?;
-        databases.retain(|database| !database.stored.is_empty());
-        Ok(databases)
-    }
-
-    /// The sorted folders of a location whose names are valid database names.
-    async fn database_folders(&self, location: &str) -> Result<Vec<String>, Refused> {
-        let mut names = self.port.folders(normalize_location(location)).await.map_err(unusable)?;
-        names.retain(|name| check_name("Database", name).is_ok());
-        names.sort_unstable();
-        Ok(names)
-    }
-
-    /// The backup of an epoch, the last one at or before a time, or the latest.
-    pub(super) async fn choose(
-        &self,
-        place: &BackupLocation,
-        epoch: Option<u64>,
-        time: Option<Millis>,
-    ) -> Result<(pb::StoredBackup, Origin), Refused> {
-        self.find(place, epoch, time).await.map_err(unusable)?.ok_or_else(|| {
-            let which =
-                epoch.map(|epoch| format!(" for epoch {epoch}")).or(time.map(|_| " from before that time".to_owned()));
-            BackupError::NoBackup(place.database.clone(), which.unwrap_or_default()).into()
+    /// The backups of the selected databases, or of all if `database` is empty.
+    async fn list_backups(&self, index: &LocationIndex<'_>, database: &str) -> Result<pb::DbBackupReply, Refused> {
+        if database.is_empty() {
+            let folders = futures::stream::iter(Vec::from_iter(index.folders.keys().cloned()));
+            let reads = folders.map(|folder| async move { self.read_series(index, &folder, Depth::All).await });
+            let all = reads.buffered(FOLDERS_AT_ONCE).try_concat().await.map_err(unusable)?;
+            return Ok(pb::DbBackupReply { databases: by_database(all), ..Default::default() });
+        }
+        let found = self.find_backups(index, selector(database)?, Depth::All).await?;
+        let mut databases = by_database(found.series);
+        // The list can take many megabytes, so it is sent twice only if it has to be split.
+        let mut stored = match &mut databases[..] {
+            [only] => std::mem::take(&mut only.stored),
+            several => several.iter().flat_map(|listed| listed.stored.clone()).collect(),
+        };
+        stored.sort_by_key(|backup| backup.time_ms);
+        Ok(pb::DbBackupReply {
+            database: database.to_owned(),
+            stored,
+            databases,
+            notes: found.notes,
+            ..Default::default()
         })
     }
 
-    async fn find(
+    async fn plan_grid_restore(
         &self,
-        place: &BackupLocation,
-        epoch: Option<u64>,
-        time: Option<Millis>,
-    ) -> Result<Option<(pb::StoredBackup, Origin)>, String> {
-        let mut candidates = match (epoch, time) {
-            (None, None) => Vec::from_iter(self.port.latest(place).await?),
-            _ => self.port.stored(place).await?,
-        };
-        candidates.retain(|backup| {
-            epoch.is_none_or(|epoch| backup.epoch == epoch) && time.is_none_or(|time| backup.time_ms <= time)
-        });
-        if let Some(epoch) = epoch.filter(|_| candidates.len() > 1) {
-            return Err(format!(
-                "backups of several databases with this name have an epoch {epoch}; choose the backup with -time"
-            ));
-        }
-        let Some(chosen) = candidates.pop() else { return Ok(None) };
-        let origin = self.port.origin(place, &chosen.name).await?;
-        Ok(Some((chosen, origin)))
+        asked: &pb::GridRestoreRequest,
+        index: &LocationIndex<'_>,
+        depth: Depth,
+    ) -> Result<Plan, Refused> {
+        let names = futures::stream::iter(folders_to_restore(index, &asked.skip));
+        let reads = names.map(|name| self.read_folder(asked, index, name, depth));
+        let folders: Vec<Folder> = reads.buffered(FOLDERS_AT_ONCE).try_collect().await?;
+        let mut plan = Plan::new(index.model, &folders, Secret(uuid::Uuid::new_v4().to_string()));
+        plan.missing.retain(|name| !asked.skip.contains(name));
+        Ok(plan)
     }
 
     pub(super) async fn restore_grid(&self, asked: &pb::GridRestoreRequest) -> Result<pb::GridRestoreReply, PortError> {
-        require("gridRestore", Feature::GridBackups.level(), self.port.read().await?.level)?;
-        let mut names = self.database_folders(&asked.location).await?;
-        names.retain(|name| !asked.skip.contains(name));
-        let reads = futures::stream::iter(names).map(|name| self.read_folder(asked, name));
-        let folders: Vec<Folder> = reads.buffered(FOLDERS_AT_ONCE).try_collect().await?;
         let model = self.port.read().await?;
-        let Plan { restore, mut missing, notes } =
-            Plan::new(&model, &folders, Secret(uuid::Uuid::new_v4().to_string()));
-        missing.retain(|name| !asked.skip.contains(name));
+        require("gridRestore", Feature::GridBackups.level(), model.level)?;
+        let index = self.read_index(&model, location_root(&asked.location, asked.key_file.as_ref())?).await?;
+        let depth = RestorePoint { epoch: None, time_ms: asked.time_ms }.depth();
+        let mut plan = self.plan_grid_restore(asked, &index, depth).await?;
+        // Another database may have taken over the folder of a missing one.
+        if depth == Depth::Latest && !plan.missing.is_empty() {
+            plan = self.plan_grid_restore(asked, &index, Depth::All).await?;
+        }
+        let Plan { restore, missing, notes } = plan;
         if restore.databases.is_empty() {
             let when = if asked.time_ms.is_some() { " from before that time" } else { "" };
             return Err(unusable(format!("there are no backups{when} at that location")).into());
@@ -191,26 +214,35 @@ impl<P: Port> AdminService<P> {
             notes,
         };
         if !asked.dry_run {
-            reply.already = self.start_grid_restore(&model, restore).await?;
+            reply.already = self.start_grid_restore(&*self.port.read().await?, restore).await?;
         }
         Ok(reply)
     }
 
     /// An unreadable folder fails the command, because it may hold the latest roles and revocations.
-    async fn read_folder(&self, asked: &pb::GridRestoreRequest, name: String) -> Result<Folder, Refused> {
-        let place = place(&asked.location, &name, asked.key_file.as_ref())?;
+    async fn read_folder(
+        &self,
+        asked: &pb::GridRestoreRequest,
+        index: &LocationIndex<'_>,
+        folder: String,
+        depth: Depth,
+    ) -> Result<Folder, Refused> {
+        let (place, name) = (index.root.with_folder(&folder), index.name_of_folder(&folder));
         let failed =
             |why| unusable(format!("could not read the backups of {name} (-skip {name} leaves them out): {why}"));
-        let found = self.find(&place, None, asked.time_ms).await.map_err(failed)?;
-        let description = self.port.description(&place).await.map_err(failed)?;
-        let source = found.map(|(backup, origin)| {
+        let (point, mut sources) = (RestorePoint { epoch: None, time_ms: asked.time_ms }, Vec::new());
+        for series in self.read_series(index, &folder, depth).await.map_err(failed)? {
+            let Some(backup) = point.select(&series).filter(|_| !asked.skip.contains(&series.owner.name)) else {
+                continue;
+            };
+            let origin = self.port.origin(&place, &backup.name).await.map_err(failed)?;
             let wish = BackupRequest {
                 bandwidth: per_second(asked.bandwidth),
-                ..BackupRequest::new(place, JobKind::Restore(backup.name))
+                ..BackupRequest::new(place.clone(), JobKind::Restore(backup.name.clone()))
             };
-            Source { wish, time_ms: backup.time_ms, origin }
-        });
-        Ok(Folder { source, description })
+            sources.push((series.owner.clone(), Source { wish, time_ms: backup.time_ms, origin }));
+        }
+        Ok(Folder { sources, description: index.folders[&folder].clone().map_err(failed)? })
     }
 
     /// Starts the restore, or resumes the failed jobs of an earlier command. Returns whether there was one.

@@ -168,6 +168,7 @@ impl<'a> DatabaseView<'a> {
                 .backups
                 .warnings(self.live.now_ms)
                 .into_iter()
+                .chain(self.model.backup_warnings(self.database))
                 .chain(self.without_epochs())
                 .chain(self.database.distribution.history.warning(&self.database.name))
                 .collect(),

@@ -7,11 +7,15 @@ use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::validation::require;
 use crate::model::backup::{BackupRequest, Backups, CompletedBackup, Job, JobKind, State};
+use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::lifecycle::Target;
-use crate::model::{Database, Millis, Model};
+use crate::model::{Database, DatabaseNumber, Millis, Model};
 
 /// The most locations that are recorded for one database; those of the oldest jobs that have ended make room.
 const JOBS_MAX: usize = 16;
+
+/// The most locations with a continuous grid backup. It leaves space for a database's other jobs.
+const GRID_BACKUPS_MAX: usize = JOBS_MAX / 2;
 
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
@@ -32,6 +36,15 @@ impl Model {
             self.database_mut(number).options.locale = locale.clone();
         }
         let (run, number) = (self.sequence + 1, self.existing(name)?.number);
+        // A database may have been renamed since the folder was chosen.
+        if let Change::Start(wish) = change
+            && wish.work.writes()
+            && self.level >= Feature::StableBackupFolders.level()
+            && let Some((other, job)) =
+                self.rival_writers(&self.databases[&number], &wish.place).find(|(_, job)| job.is_open())
+        {
+            return Err(BackupError::Running(other.name.clone(), job.wish.work.word().to_owned()).into());
+        }
         let (level, database) = (self.level, self.database_mut(number));
         let before = database.backups.clone();
         let text = match change {
@@ -66,7 +79,51 @@ impl Model {
             self.sequence += 1;
             return Ok(Reply::Changed { sequence: self.sequence });
         };
-        Ok(self.changed(at, format!("database {name}: {text}")))
+        let reply = self.changed(at, format!("database {name}: {text}"));
+        if before.incomplete().is_some() && self.databases[&number].backups.incomplete().is_none() {
+            self.start_grid_backups(number, at);
+        }
+        Ok(reply)
+    }
+
+    pub(super) fn change_grid_backup(
+        &mut self,
+        location: &str,
+        request: Option<&BackupRequest>,
+        at: Millis,
+    ) -> Result<Reply, Refused> {
+        require("Backing up new databases automatically", Feature::ContinuousGridBackups.level(), self.level)?;
+        let recorded = self.grid_backups.get(location);
+        if recorded == request {
+            return Ok(self.already());
+        }
+        let Some(request) = request else {
+            self.grid_backups.remove(location);
+            return Ok(self.changed(at, format!("new databases are no longer backed up to {location}")));
+        };
+        if recorded.is_none() && self.grid_backups.len() >= GRID_BACKUPS_MAX {
+            return Err(BackupError::TooManyGridBackups(GRID_BACKUPS_MAX).into());
+        }
+        // A forgotten key must not leave the rows of new databases unencrypted.
+        let jobs = self.backup_writers(location).map(|(_, job)| &job.wish);
+        if jobs.chain(recorded).any(|other| other.place.key_file.is_some()) && request.place.key_file.is_none() {
+            return Err(BackupError::Unusable(format!("the backups at {location} are encrypted; pass -keyFile")).into());
+        }
+        self.grid_backups.insert(location.to_owned(), request.clone());
+        Ok(self.changed(at, format!("new databases are backed up to {location}")))
+    }
+
+    /// Gives a database that has just become complete a job for each continuous grid backup.
+    pub(super) fn start_grid_backups(&mut self, number: DatabaseNumber, at: Millis) {
+        let name = self.databases[&number].name.clone();
+        // The state machine cannot see whether an earlier database has left a folder with this name.
+        let folder = DatabaseIdentity::of(self, &self.databases[&number]).unique_folder(&name);
+        for request in self.grid_backups.clone().into_values() {
+            let (wish, run) =
+                (BackupRequest { place: request.place.with_folder(&folder), ..request }, self.sequence + 1);
+            let text = start(self.database_mut(number), &wish, run, at);
+            self.changed(at, format!("database {name}: {text}"));
+        }
     }
 }
 

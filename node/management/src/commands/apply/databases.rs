@@ -102,7 +102,9 @@ impl Model {
         let database = self.database_mut(number);
         (database.creation, database.target) = (None, Target::Open);
         let text = format!("database {} is complete, and is to be opened", database.name);
-        self.changed(at, text)
+        let reply = self.changed(at, text);
+        self.start_grid_backups(number, at);
+        reply
     }
 
     fn abort_creation(&mut self, request: RequestId, reason: &str, at: Millis) -> Reply {

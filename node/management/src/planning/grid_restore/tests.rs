@@ -47,7 +47,8 @@ fn back_up(model: &Model, name: &str, has_passwords: bool) -> Folder {
     let place = BackupLocation { location: "/b".into(), database: name.into(), key_file: None };
     let origin = Origin { replica_sets: 5, ..Origin::default() };
     let source = Source { wish: BackupRequest::new(place, JobKind::Restore("1".into())), time_ms: THEN, origin };
-    Folder { source: Some(source), description: Some(GridDescriptor::decode(&stored).unwrap()) }
+    let owner = Owner { exists: false, ..Owner::of(model, model.database(name).unwrap()) };
+    Folder { sources: vec![(owner, source)], description: Some(GridDescriptor::decode(&stored).unwrap()) }
 }
 
 fn restore(model: &mut Model, folders: &[Folder]) -> Result<Plan, u32> {
@@ -109,7 +110,7 @@ fn renamed_dropped_and_unsaved_databases_are_told_apart() {
     renamed.description = back_up(&old, "store", true).description;
     let plan = restore(&mut new, &[dropped, renamed]).unwrap();
     assert_eq!(Vec::from_iter(new.databases.values().map(|database| &*database.name)), ["store"]);
-    assert!(plan.missing == ["crm"] && plan.notes[0].contains("folder crm"), "{plan:?}");
+    assert!(plan.missing == ["crm"] && plan.notes[0].contains("of crm@"), "{plan:?}");
 }
 
 #[test]

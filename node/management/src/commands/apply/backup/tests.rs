@@ -135,3 +135,20 @@ fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the
     change(&mut model, "demo_restored", create).unwrap();
     assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));
 }
+
+#[test]
+fn a_later_database_is_backed_up_at_level_4_and_reported_below_it() {
+    for level in [3, 4] {
+        let (mut model, request) = (Model { level, ..loaded() }, wish("/a", JobKind::Continuous));
+        let command = Command::GridBackup { location: "/a".into(), request: Some(request.clone()), at_ms: THEN };
+        assert_eq!(model.apply(&Command::decode(&command.encode()).unwrap()).is_ok(), level == 4);
+        change(&mut model, "demo", Change::Start(request)).unwrap();
+        let create =
+            Command::CreateDatabase { name: "late".into(), replica_sets: None, isolation: None, at_ms: THEN + 1 };
+        model.apply(&create).unwrap();
+        let late = model.database("late").unwrap();
+        let counts = (late.backups.jobs.len(), model.backup_warnings(late).len());
+        assert_eq!(counts, if level == 4 { (1, 0) } else { (0, 1) });
+        assert_eq!(Model::decode(&model.encode()).unwrap(), model);
+    }
+}
