@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Address, Column, Distribution, Part, Table, View};
+use crate::catalog::{Address, Catalog, Column, Distribution, Part, Table, View};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::parse::TableName;
@@ -52,7 +52,10 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
 }
 
 /// 42P16 unless the new columns of a view begin with its old ones.
-fn check_replacement(old: &[Column], new: &[Column]) -> Result<(), Error> {
+///
+/// A view's column has its domain only if it is a table's column, so one without a domain may replace, or be replaced
+/// by, any column of its base type. Dumps rely on that: they replace `NULL::domain` by the column.
+fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Result<(), Error> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TABLE_DEFINITION, message);
     if new.len() < old.len() {
         return Err(invalid("cannot drop columns from view".to_owned()));
@@ -63,11 +66,12 @@ fn check_replacement(old: &[Column], new: &[Column]) -> Result<(), Error> {
             return Err(invalid(format!("cannot change name of view column \"{name}\" to \"{}\"", new.name))
                 .with_hint("Use ALTER VIEW ... RENAME COLUMN ... to change name of view column instead."));
         }
-        if (&old.ty, old.domain) != (&new.ty, new.domain) {
-            return Err(invalid(format!(
-                "cannot change data type of view column \"{name}\" from {} to {}",
-                old.ty, new.ty
-            )));
+        if old.ty != new.ty || old.domain.zip(new.domain).is_some_and(|(old, new)| old != new) {
+            let [from, to] = [old, new].map(|column| match column.domain.and_then(|id| catalog.type_definition(id)) {
+                Some(domain) => domain.shape.name.clone(),
+                None => column.ty.to_string(),
+            });
+            return Err(invalid(format!("cannot change data type of view column \"{name}\" from {from} to {to}")));
         }
         if old.collation != new.collation {
             let [from, to] = [old, new].map(|column| column.collation.as_deref().unwrap_or("default"));
@@ -125,7 +129,8 @@ impl Editor<'_> {
                 let kind = self.context.catalog.table_by_id(oid).map_or(kind, |table| table.kind());
                 let mut old = self.table(of_kind(RelationKind::View, &name, (kind, oid))?);
                 self.rights.require_owner(&old.acl, "view", &old.name)?;
-                check_replacement(&old.columns, &shape.columns)?;
+                check_replacement(&old.columns, &shape.columns, &self.context.catalog)?;
+                old.columns.iter_mut().zip(&shape.columns).for_each(|(old, new)| old.domain = new.domain);
                 let added = shape.columns.split_off(old.columns.len());
                 old.columns.extend(added);
                 Table { layout: shape.layout, ..old }
