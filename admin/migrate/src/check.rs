@@ -7,7 +7,7 @@ use std::fmt;
 
 use quorate_shell::wire::Report;
 
-use crate::plan::{LARGE_OBJECTS, Plan, Step};
+use crate::plan::{LARGE_OBJECTS, Plan, Step, view_of_rule};
 use crate::session::{Session, identifier};
 use crate::source::Source;
 use crate::staging::Staging;
@@ -29,7 +29,7 @@ struct Refusal {
 pub(crate) struct Findings {
     refusals: Vec<Refusal>,
     /// Differences that do not stop a migration.
-    warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// For each entry that failed, the refusal that caused it.
     causes: BTreeMap<u32, usize>,
 }
@@ -82,8 +82,10 @@ impl Findings {
             }
             None => {
                 let reason = format!("{}\n  In:     {}", describe(report), excerpt(&step.kind, &step.sql));
+                let view = view_of_rule(&step.label);
                 let advice = match (report.code(), step.kind.as_str()) {
                     ("42501", _) => "connect to the grid as a superuser, pass --no-owner and --no-privileges",
+                    _ if view.is_some() => "change or drop the view in the source",
                     _ if step.creates.is_none() => "change this property in the source",
                     (_, "INDEX") if !step.sql.starts_with("CREATE UNIQUE") => "replace the index in the source",
                     (_, "INDEX" | "CONSTRAINT" | "CHECK CONSTRAINT" | "FK CONSTRAINT" | "TRIGGER" | "RULE") => {
@@ -94,7 +96,10 @@ impl Findings {
                     _ => "change or drop it in the source",
                 };
                 let loss = if step.kind == "TABLE" && step.creates.is_some() { " and its rows" } else { "" };
-                let remedy = format!("{advice}; or leave it{loss} out with {}", skip_option(&step.label));
+                let remedy = format!(
+                    "{advice}; or leave it{loss} out with {}",
+                    skip_option(view.as_ref().unwrap_or(&step.label))
+                );
                 self.refuse(step.label.clone(), reason, remedy)
             }
         };
@@ -119,7 +124,7 @@ impl fmt::Display for Findings {
 
 /// Runs a statement, and returns the target's objection. A failure of the grid is an error, not a finding.
 async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Error> {
-    match session.execute_with_retries(sql, None).await {
+    match session.define(sql).await {
         Err(Error::Statement { report, .. }) if !matches!(report.code().get(..2), Some("08" | "40" | "57" | "58")) => {
             Ok(Some(report))
         }
@@ -127,20 +132,40 @@ async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Err
     }
 }
 
-/// Leaves the scratch database for the caller to discard.
-pub(crate) async fn run(plan: &Plan, source: &Source, staging: &mut Staging) -> Result<Findings, Error> {
+/// Removes the optional steps that the target refuses. Leaves the scratch database for the caller to discard.
+pub(crate) async fn run(plan: &mut Plan, source: &Source, staging: &mut Staging) -> Result<Findings, Error> {
     let mut findings = Findings::default();
     let (mut session, has_ctype) = staging.create(&source.ctype).await?;
+    let mut refused = BTreeSet::new();
     for step in &plan.steps {
-        if let Some(report) = attempt(&mut session, &step.sql).await? {
+        let Some(report) = attempt(&mut session, &step.sql).await? else { continue };
+        let is_first = refused.insert(step.label.clone());
+        if !step.is_optional {
             findings.add(step, &report);
+        } else if is_first {
+            findings.warnings.push(format!("{} is not copied: {}", step.label, describe(&report)));
+        }
+    }
+    plan.steps.retain(|step| !(step.is_optional && refused.contains(&step.label)));
+    findings.warnings.extend_from_slice(&source.settings.warnings);
+    for [oid, object, owner, privileges] in &source.revoked_from_owners {
+        if oid.is_empty() || plan.creates(oid) {
+            findings.warnings.push(format!(
+                "{object}: its owner {owner} lacks {privileges} in the source, but an owner has all privileges in \
+                 Quorate. To keep the restriction, make another role the owner, and grant {owner} what it needs."
+            ));
         }
     }
 
     // A dump creates routines without looking at their bodies. These need the database's own search path.
     let mut routines = staging.connect().await?;
     session.close().await;
-    routines.query("SET check_function_bodies = on; SET default_transaction_read_only = off").await?;
+    routines
+        .query(
+            "SET statement_timeout = 0; SET transaction_timeout = 0; SET ROLE NONE; SET check_function_bodies = on; \
+             SET default_transaction_read_only = off",
+        )
+        .await?;
     let failed = BTreeSet::from_iter(findings.causes.keys().copied());
     for step in plan.steps.iter().filter(|step| matches!(step.kind.as_str(), "FUNCTION" | "PROCEDURE")) {
         if step.creates.is_some_and(|id| !failed.contains(&id))

@@ -17,7 +17,7 @@ use crate::{Args, Error};
 const OLDEST_CLIENT: u32 = 12;
 
 /// One object, or one property of an object, such as its comment.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Entry {
     pub(crate) id: u32,
     /// The OID in the source, if the object is a relation.

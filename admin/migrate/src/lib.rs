@@ -10,8 +10,10 @@
 mod check;
 mod dump;
 mod plan;
+mod retry;
 mod rows;
 mod session;
+mod settings;
 mod source;
 mod staging;
 
@@ -21,7 +23,7 @@ use std::path::PathBuf;
 use quorate_shell::printable;
 use quorate_shell::wire::{Failure, Report, Target};
 
-use crate::plan::{Phase, Plan};
+use crate::plan::{Phase, Plan, SETTING};
 use crate::session::{Session, literal};
 use crate::source::Source;
 use crate::staging::Staging;
@@ -149,14 +151,17 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     let mut source = Source::open(from).await?;
     say(&format!("Reading the schema of {} at {}", from.database, source.session.server()));
     let entries = dump::read(args, from, &source).await?;
-    let plan = Plan::new(entries, &source, staging.name(), &args.skip)?;
+    let mut plan = Plan::new(entries, &source, staging.name(), &args.skip)?;
     for label in &plan.skipped {
         say(&format!("Skipped: {label}"));
     }
 
     say(&format!("Checking {} in a scratch database", counted(plan.steps.len() as u64, "statement")));
-    let findings = check::run(&plan, &source, staging).await?;
+    let findings = check::run(&mut plan, &source, staging).await?;
     staging.discard().await?;
+    for step in plan.steps.iter().filter(|step| step.kind == SETTING && step.phase == Phase::BeforeRows) {
+        say(&format!("Included: {}", step.label));
+    }
     say(&findings.to_string());
     if findings.has_refusals() {
         say("Nothing was copied.");
@@ -178,7 +183,7 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     for sequence in source.sequences.iter().filter(|sequence| plan.creates(&sequence.oid)) {
         let (name, value) = (literal(&sequence.name), &sequence.last_value);
         let set = format!("SELECT pg_catalog.setval({name}, {value}, {})", sequence.is_called);
-        target.query(&set).await.map_err(|error| error.about(&format!("sequence {}", sequence.name)))?;
+        target.value_with_retries(&set).await.map_err(|error| error.about(&format!("sequence {}", sequence.name)))?;
     }
     let table_count = tables.len();
     // This releases the source's locks and snapshot.
@@ -187,6 +192,12 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     apply(&plan, Phase::AfterRows, &mut target).await?;
     target.close().await;
     let name = staging.publish().await?;
+    if !findings.warnings.is_empty() {
+        say(&format!(
+            "Read the {} above before you use the database.",
+            counted(findings.warnings.len() as u64, "warning")
+        ));
+    }
     say(&format!("Database {name} is ready. Tables: {table_count}. Rows: {total}. All counts and checksums match."));
     Ok(0)
 }
@@ -198,7 +209,7 @@ async fn apply(plan: &Plan, phase: Phase, target: &mut Session) -> Result<(), Er
         {
             say(&format!("  {}", step.label));
         }
-        target.execute_with_retries(&step.sql, None).await.map_err(|error| error.about(&step.label))?;
+        target.define(&step.sql).await.map_err(|error| error.about(&step.label))?;
     }
     Ok(())
 }

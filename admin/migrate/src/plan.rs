@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Error;
 use crate::dump::Entry;
-use crate::session::{identifier, literal};
+use crate::session::identifier;
+use crate::settings::Setting;
 use crate::source::Source;
 
 /// The label of all large objects together.
 pub(crate) const LARGE_OBJECTS: &str = "LARGE OBJECTS";
+/// The kind of the steps that copy a setting of the server or of a role.
+pub(crate) const SETTING: &str = "SETTING";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -27,6 +30,8 @@ pub(crate) struct Step {
     /// The ID of the entry whose object this statement creates. Later statements of an entry have none.
     pub(crate) creates: Option<u32>,
     pub(crate) dependencies: Vec<u32>,
+    /// If the target refuses it, it is left out with a warning.
+    pub(crate) is_optional: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,14 +47,9 @@ impl Plan {
     /// `database` is the name of the database in which the steps will run.
     pub(crate) fn new(entries: Vec<Entry>, source: &Source, database: &str, skip: &[String]) -> Result<Plan, Error> {
         let database = identifier(database);
-        // They come first, so that the source database's own settings override them.
-        let mut all = vec![setting(&database, "default_transaction_isolation", &source.isolation)];
-        if !matches!(source.time_zone.as_str(), "UTC" | "Etc/UTC" | "GMT") {
-            all.push(setting(&database, "TimeZone", &source.time_zone));
-        }
-        all.extend(entries.into_iter().map(|entry| retarget(entry, &source.name, &database)));
-        let mut plan = Plan::select(all, skip);
-        plan.restore_time_zone(&source.time_zone);
+        let entries = entries.into_iter().map(|entry| retarget(entry, &source.name, &database));
+        let mut plan = Plan::select(entries.collect(), skip);
+        plan.add_settings(&source.settings.carried, &database, skip);
         plan.skipped.extend(skip.iter().find(|label| *label == LARGE_OBJECTS).cloned());
         match skip.iter().find(|label| !plan.skipped.contains(label)) {
             Some(label) => Err(Error::Invalid(format!("--skip {label:?} matches no object; copy a name from --check"))),
@@ -57,21 +57,49 @@ impl Plan {
         }
     }
 
-    /// Rows are copied in UTC, but materialized views and constraints must be evaluated in the database's time zone.
-    fn restore_time_zone(&mut self, time_zone: &str) {
-        let Some(setting) = self.steps.iter().find(|step| step.label == "SETTING TimeZone") else { return };
-        let step = Step {
-            label: setting.label.clone(),
-            kind: setting.kind.clone(),
-            sql: format!("SET TimeZone = {}", literal(time_zone)),
-            phase: Phase::AfterRows,
-            creates: None,
-            dependencies: Vec::from_iter(setting.creates),
-        };
-        self.steps.insert(self.steps.partition_point(|step| step.phase == Phase::BeforeRows), step);
+    /// Settings come first, so that those of the dump override them.
+    fn add_settings(&mut self, settings: &[Setting], database: &str, skip: &[String]) {
+        let mut steps = Vec::new();
+        for setting in settings {
+            if skip.contains(&setting.label()) {
+                self.skipped.push(setting.label());
+                continue;
+            }
+            let name = Vec::from_iter(setting.name.split('.').map(identifier)).join(".");
+            let set = format!("SET {name} = {}", setting.argument());
+            let step = |sql, phase, is_optional| Step {
+                label: setting.label(),
+                kind: SETTING.to_owned(),
+                sql,
+                phase,
+                creates: None,
+                dependencies: Vec::new(),
+                is_optional,
+            };
+            if !setting.is_dumped {
+                let role = setting.role.as_ref().map(|role| format!("ROLE {} IN ", identifier(role)));
+                let sql = format!("ALTER {}DATABASE {database} {set}", role.unwrap_or_default());
+                steps.push(step(sql, Phase::BeforeRows, !setting.is_required()));
+            }
+            // Rows are copied with fixed settings.
+            if setting.changes_values() {
+                steps.push(step(set, Phase::AfterRows, true));
+            }
+        }
+        self.steps.splice(0..0, steps);
+        self.steps.sort_by_key(|step| step.phase);
     }
 
+    /// A view in a dependency cycle is dumped as a placeholder of NULLs, and later a rule with its query. Without the
+    /// rule the view is skipped too, which can affect further views.
     fn select(entries: Vec<Entry>, skip: &[String]) -> Plan {
+        let plan = Plan::select_once(entries.clone(), skip);
+        let views = plan.skipped.iter().filter_map(|label| view_of_rule(label));
+        let views = Vec::from_iter(views.filter(|view| !skip.contains(view)));
+        if views.is_empty() { plan } else { Plan::select(entries, &[skip, &views].concat()) }
+    }
+
+    fn select_once(entries: Vec<Entry>, skip: &[String]) -> Plan {
         let (mut plan, mut skipped_ids) = (Plan::default(), BTreeSet::new());
         let tables = entries.iter().filter(|entry| entry.kind == "TABLE");
         let tables = BTreeMap::from_iter(tables.map(|table| (table.id, format!("{} ", table.name))));
@@ -111,7 +139,15 @@ impl Plan {
                 let mut dependencies = entry.dependencies.clone();
                 dependencies.extend((!is_first).then_some(entry.id));
                 let creates = is_first.then_some(entry.id);
-                plan.steps.push(Step { label, kind: entry.kind.clone(), sql, phase, creates, dependencies });
+                plan.steps.push(Step {
+                    label,
+                    kind: entry.kind.clone(),
+                    sql,
+                    phase,
+                    creates,
+                    dependencies,
+                    is_optional: false,
+                });
             }
         }
         plan.steps.sort_by_key(|step| step.phase);
@@ -124,9 +160,9 @@ impl Plan {
     }
 }
 
-fn setting(database: &str, name: &str, value: &str) -> Entry {
-    let statements = vec![format!("ALTER DATABASE {database} SET {name} = {}", literal(value))];
-    Entry { kind: "SETTING".to_owned(), name: name.to_owned(), statements, ..Entry::default() }
+/// The label of the view whose query has this label.
+pub(crate) fn view_of_rule(label: &str) -> Option<String> {
+    Some(format!("VIEW {}", label.strip_prefix("RULE ")?.strip_suffix(" _RETURN")?))
 }
 
 /// Points the statements about the database itself at the staging database.
@@ -197,14 +233,28 @@ mod tests {
     }
 
     #[test]
+    fn a_view_is_skipped_with_its_query() {
+        for skip in ["RULE n2 _RETURN", "FUNCTION n1"] {
+            let entries = vec![
+                entry(1, "FUNCTION", &[], &["CREATE"]),
+                entry(2, "VIEW", &[], &["CREATE"]),
+                entry(3, "VIEW", &[2], &["CREATE"]),
+                Entry { name: "n2 _RETURN".to_owned(), ..entry(4, "RULE", &[1, 2], &["REPLACE"]) },
+            ];
+            assert!(Plan::select(entries, &[skip.to_owned()]).steps.iter().all(|step| step.kind == "FUNCTION"));
+        }
+    }
+
+    #[test]
     fn materialized_views_are_refreshed_in_the_time_zone_of_the_source() {
         let after_rows = |skip: &[String]| {
             let refresh = entry(1, "MATERIALIZED VIEW DATA", &[], &["REFRESH"]);
-            let mut plan = Plan::select(vec![setting("d", "TimeZone", "Asia/Tokyo"), refresh], skip);
-            plan.restore_time_zone("Asia/Tokyo");
+            let mut plan = Plan::select(vec![refresh], skip);
+            let zone = Setting { name: "TimeZone".into(), value: "Asia/Tokyo".into(), ..Setting::default() };
+            plan.add_settings(&[zone], "d", skip);
             Vec::from_iter(plan.steps.into_iter().filter(|step| step.phase == Phase::AfterRows).map(|step| step.sql))
         };
-        assert_eq!(after_rows(&[]), ["SET TimeZone = 'Asia/Tokyo'", "REFRESH"]);
+        assert_eq!(after_rows(&[]), ["SET \"TimeZone\" = 'Asia/Tokyo'", "REFRESH"]);
         assert_eq!(after_rows(&["SETTING TimeZone".to_owned()]), ["REFRESH"]);
     }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::Session;
 use crate::source::Table;
 use crate::{Error, counted, say};
@@ -44,6 +45,33 @@ async fn read_batch(source: &mut Session, table: &Table, digest: &mut Digest) ->
     Ok((batch, true))
 }
 
+/// Writes a batch, after which the table has `total` rows.
+async fn write_batch(target: &mut Session, table: &Table, batch: &[u8], total: u64) -> Result<(), Error> {
+    let columns = if table.columns.is_empty() { String::new() } else { format!("({})", table.columns.join(", ")) };
+    let (name, mut backoff) = (&table.name, Backoff::default());
+    while let Err(error) = target.execute(&format!("COPY {name} {columns} FROM STDIN"), Some(batch)).await {
+        let may_be_written = error.code() == Some(OUTCOME_UNKNOWN);
+        backoff.pause(error).await?;
+        // If the batch commits even later, it is there twice, which the primary key or the checksum detects.
+        if may_be_written
+            && target.value_with_retries(&format!("SELECT count(*) FROM ONLY {name}")).await? == total.to_string()
+        {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn read_back(target: &mut Session, copy_out: &str, mut report: impl FnMut(u64)) -> Result<Digest, Error> {
+    let mut found = Digest::default();
+    target.send(copy_out).await?;
+    while let Some(row) = target.next_copy_row().await? {
+        found.add(&row);
+        report(found.rows);
+    }
+    Ok(found)
+}
+
 /// Returns the number of rows. The target computes generated columns itself, and they are part of the comparison.
 pub(crate) async fn copy_and_verify(
     table: &Table,
@@ -53,8 +81,6 @@ pub(crate) async fn copy_and_verify(
 ) -> Result<u64, Error> {
     let (name, all_columns) = (&table.name, [&table.columns[..], &table.generated_columns].concat().join(", "));
     let copy_out = format!("COPY (SELECT {all_columns} FROM ONLY {name}) TO STDOUT");
-    let columns = if table.columns.is_empty() { String::new() } else { format!("({})", table.columns.join(", ")) };
-    let copy_in = format!("COPY {name} {columns} FROM STDIN");
     let mut reported = Instant::now();
     let mut report = |done: u64, action: &str, total: i64| {
         if reported.elapsed() >= PROGRESS_INTERVAL {
@@ -72,21 +98,22 @@ pub(crate) async fn copy_and_verify(
     let (mut batch, mut has_more) = read_batch(source, table, &mut expected).await?;
     while has_more {
         let copied = expected.rows;
-        let write = target.execute_with_retries(&copy_in, Some(&batch));
+        let write = write_batch(target, table, &batch, copied);
         let (next, ()) = tokio::try_join!(read_batch(source, table, &mut expected), write)?;
         (batch, has_more) = next;
         report(copied, "copied", table.estimated_rows);
     }
     if !batch.is_empty() {
-        target.execute_with_retries(&copy_in, Some(&batch)).await?;
+        write_batch(target, table, &batch, expected.rows).await?;
     }
 
-    let mut found = Digest::default();
-    target.send(&copy_out).await?;
-    while let Some(row) = target.next_copy_row().await? {
-        found.add(&row);
-        report(found.rows, "verified", table.estimated_rows);
-    }
+    let mut backoff = Backoff::default();
+    let found = loop {
+        match read_back(target, &copy_out, |rows| report(rows, "verified", table.estimated_rows)).await {
+            Ok(found) => break found,
+            Err(error) => backoff.pause(error).await?,
+        }
+    };
     if found != expected {
         return Err(Error::Invalid(format!(
             "the copy differs: the source has {} with checksum {:032x}, the target {} with {:032x}; compare the \

@@ -1,7 +1,5 @@
 //! A connection to the source or the target. Both use the same settings, so that equal values have equal text.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_shell::wire::{Connection, Event, Failure, Server, Target};
 
@@ -16,9 +14,6 @@ const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET In
     'lock_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout', 'idle_session_timeout')";
 
 const COPY_MESSAGE_BYTES: usize = 1 << 18;
-/// Together, the pauses outlast a failover.
-const RETRIES: u32 = 8;
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
@@ -100,7 +95,7 @@ impl Session {
         Ok(None)
     }
 
-    async fn execute(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<Vec<Vec<String>>, Error> {
+    pub(crate) async fn execute(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<Vec<Vec<String>>, Error> {
         self.send(sql).await?;
         let mut rows = Vec::new();
         while let Some(event) = self.next().await? {
@@ -136,20 +131,6 @@ impl Session {
 
     fn unexpected(&self, sql: &str) -> Error {
         self.lost(Failure::Lost(format!("unexpected result of {sql}")))
-    }
-
-    /// Runs one autocommit statement, and retries it after errors which guarantee that it had no effect.
-    pub(crate) async fn execute_with_retries(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<(), Error> {
-        let mut retries = 0;
-        loop {
-            match self.execute(sql, copy_data).await {
-                Err(error) if retries < RETRIES && matches!(error.code(), Some("40001" | "40P01" | "58000")) => {
-                    tokio::time::sleep(FIRST_PAUSE * (1 << retries)).await;
-                    retries += 1;
-                }
-                result => return result.map(drop),
-            }
-        }
     }
 }
 

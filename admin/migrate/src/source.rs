@@ -6,6 +6,7 @@ use quorate_shell::wire::Target;
 
 use crate::Error;
 use crate::session::Session;
+use crate::settings::Settings;
 
 pub(crate) const SIDE: &str = "source";
 const OLDEST_VERSION: u32 = 10;
@@ -15,6 +16,22 @@ const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, format('%I.%I', 
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' AND NOT EXISTS
         (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')) AS c";
+
+/// The objects whose owners lack privileges on them: a relation's OID, the description, the owner and the privileges.
+const REVOKED_FROM_OWNERS: &str = r#"SELECT CASE WHEN class = 'pg_class'::regclass THEN id END,
+        pg_describe_object(class, id, 0), rolname, string_agg(usual.privilege_type, ', ' ORDER BY usual.privilege_type)
+    FROM (SELECT tableoid, oid, relowner, relacl, CASE relkind WHEN 'S' THEN 's' ELSE 'r' END FROM pg_class
+        UNION ALL SELECT tableoid, oid, proowner, proacl, 'f' FROM pg_proc
+        UNION ALL SELECT tableoid, oid, nspowner, nspacl, 'n' FROM pg_namespace
+        UNION ALL SELECT tableoid, oid, typowner, typacl, 'T' FROM pg_type
+        UNION ALL SELECT tableoid, oid, datdba, datacl, 'd' FROM pg_database WHERE datname = current_database()
+        UNION ALL SELECT tableoid, oid, defaclrole, defaclacl, replace(defaclobjtype::text, 'S', 's')
+            FROM pg_default_acl WHERE defaclnamespace = 0) AS object (class, id, owner, acl, kind)
+        JOIN pg_roles r ON r.oid = owner, aclexplode(acldefault(kind::"char", owner)) AS usual
+    WHERE acl IS NOT NULL AND NOT rolsuper AND usual.grantee = owner AND NOT EXISTS
+        (SELECT FROM unnest(acl) AS item, aclexplode(ARRAY[item]) AS held
+        WHERE held.grantee IN (0, owner) AND held.privilege_type = usual.privilege_type)
+    GROUP BY class, id, rolname ORDER BY 2"#;
 
 /// A table that stores rows. A partitioned table is copied through its partitions.
 pub(crate) struct Table {
@@ -44,9 +61,9 @@ pub(crate) struct Source {
     /// The default collation, unless it sorts by bytes.
     pub(crate) linguistic_collation: Option<String>,
     pub(crate) has_standard_strings: bool,
-    /// The defaults of a new session, which may come from the server's configuration file.
-    pub(crate) isolation: String,
-    pub(crate) time_zone: String,
+    pub(crate) settings: Settings,
+    /// The result of [`REVOKED_FROM_OWNERS`].
+    pub(crate) revoked_from_owners: Vec<[String; 4]>,
     pub(crate) has_large_objects: bool,
     pub(crate) tables: Vec<Table>,
     pub(crate) sequences: Vec<Sequence>,
@@ -55,13 +72,13 @@ pub(crate) struct Source {
 impl Source {
     pub(crate) async fn open(from: &Target) -> Result<Source, Error> {
         let mut session = Session::open(from, SIDE).await?;
-        let defaults = "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings'),
-            current_setting('default_transaction_isolation'), current_setting('TimeZone')";
-        let [version, standard_strings, isolation, time_zone] = session.row(defaults).await?;
+        let defaults = "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings')";
+        let [version, standard_strings] = session.row(defaults).await?;
         let major_version = version.parse().unwrap_or(0) / 10_000;
         if major_version < OLDEST_VERSION {
             return Err(Error::Invalid(format!("the source must run PostgreSQL {OLDEST_VERSION} or later")));
         }
+        let settings = Settings::read(&mut session).await?;
         session.apply_settings().await?;
 
         // TRUNCATE and table rewrites ignore snapshots, so the locks come first. LOCK does not take the snapshot.
@@ -83,6 +100,7 @@ impl Source {
         Ok(Source {
             tables: read_tables(&mut session).await?,
             sequences: read_sequences(&mut session).await?,
+            revoked_from_owners: session.rows(REVOKED_FROM_OWNERS).await?,
             session,
             snapshot,
             major_version,
@@ -90,8 +108,7 @@ impl Source {
             ctype,
             linguistic_collation: (sorts_by_bytes != "t").then_some(collation),
             has_standard_strings: standard_strings == "on",
-            isolation,
-            time_zone,
+            settings,
             has_large_objects: has_large_objects == "t",
         })
     }

@@ -10,6 +10,7 @@ use quorate_shell::wire::Target;
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier, literal};
 use crate::{Error, say};
 
@@ -142,12 +143,13 @@ impl Staging {
     pub(crate) async fn publish(&mut self) -> Result<&str, Error> {
         let name = &self.target.database;
         let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&self.name), identifier(name));
-        self.administer(&rename).await.map_err(|error| match error.code() {
-            None | Some("40003") => {
-                Error::Invalid(format!("{error}; if the database {name:?} exists now, it is complete"))
+        let mut backoff = Backoff::default();
+        while let Err(error) = self.administer(&rename).await {
+            if matches!(error.code(), None | Some(OUTCOME_UNKNOWN)) {
+                return Err(Error::Invalid(format!("{error}; if the database {name:?} exists now, it is complete")));
             }
-            _ => error,
-        })?;
+            backoff.pause(error).await?;
+        }
         self.may_exist = false;
         Ok(name)
     }

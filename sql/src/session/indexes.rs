@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bulk::{PassEnd, fill_pass};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use super::Session;
 use super::savepoints::ends_transaction;
@@ -43,28 +44,31 @@ impl Session {
     ///
     /// # Errors
     /// Those of transactions.
-    pub async fn index_builds(&mut self) -> Result<Vec<Build>, Error> {
-        repeated(|| Build::all(&*self.database)).await
+    pub fn index_builds(&mut self) -> BoxFuture<'_, Result<Vec<Build>, Error>> {
+        Box::pin(async move { repeated(|| Build::all(&*self.database)).await })
     }
 
     /// Brings a build to its end as the deputy of its session, or leaves it as soon as somebody else is seen to work on it. Whether it has ended.
     ///
     /// # Errors
-    /// 23505 and others of the rows, after which the index is gone; those of transactions, after which the build is left to whoever comes next.
-    pub async fn continue_build(&mut self, build: Build) -> Result<bool, Error> {
-        // The rows of an unfinished first pass are read again.
-        let rows_done = if build.from.is_some() { build.rows_done } else { 0 };
-        match fill(
-            Build { process_id: 0, rows_done, ..build.clone() },
-            Some(build.clone()),
-            &self.own_context(),
-            &*self.environment.timer,
-        )
-        .await
-        {
-            Ok(false) => Ok(false),
-            filled => self.end_build(&build, filled.map(drop)).await.map(|()| true),
-        }
+    /// 23505 and others of the rows, after which the index is gone; 40003, after which another session
+    /// resumes the build.
+    pub fn continue_build(&mut self, build: Build) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            // The rows of an unfinished first pass are read again.
+            let rows_done = if build.from.is_some() { build.rows_done } else { 0 };
+            match fill(
+                Build { process_id: 0, rows_done, ..build.clone() },
+                Some(build.clone()),
+                &self.own_context(),
+                &*self.environment.timer,
+            )
+            .await
+            {
+                Ok(false) => Ok(false),
+                filled => self.end_build(&build, filled.map(drop)).await.map(|()| true),
+            }
+        })
     }
 
     /// The indexes, check constraints and generated columns that predate a correction of their results.
@@ -77,9 +81,11 @@ impl Session {
     ///
     /// # Errors
     /// Those of transactions.
-    pub async fn begin_rebuild(&mut self, index: u32) -> Result<Option<Build>, Error> {
-        let (semantics, database) = (self.own_context().grid_semantics(), &*self.database);
-        repeated(|| Build::begin_rebuild(index, semantics, database)).await
+    pub fn begin_rebuild(&mut self, index: u32) -> BoxFuture<'_, Result<Option<Build>, Error>> {
+        Box::pin(async move {
+            let (semantics, database) = (self.own_context().grid_semantics(), &*self.database);
+            repeated(|| Build::begin_rebuild(index, semantics, database)).await
+        })
     }
 
     /// Builds what this session has begun. Errors as of [`Session::continue_build`]; an interrupt takes the index back too.
@@ -111,10 +117,7 @@ impl Session {
                  rolled it back.",
             )
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
-            Err(error) => {
-                Err(error
-                    .with_hint("The build continues in the background. Monitor it in pg_stat_progress_create_index."))
-            }
+            Err(error) => Err(left_running(error)),
         }
     }
 
@@ -122,9 +125,25 @@ impl Session {
     ///
     /// # Errors
     /// Those of transactions.
-    pub async fn verify_indexes(&mut self) -> Result<Vec<IndexReport>, Error> {
-        verify::indexes(&self.own_context()).await
+    pub fn verify_indexes(&mut self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
+        Box::pin(async move { verify::indexes(&self.own_context()).await })
     }
+}
+
+/// The error of a statement whose build is committed and unfinished. The cause's own code would tell the client that
+/// nothing happened, so only an error that ends the session keeps it.
+fn left_running(cause: Error) -> Error {
+    let error = match cause.code.class() {
+        "57" | "08" if ends_transaction(&cause) => cause,
+        _ => Error::new(
+            SqlState::STATEMENT_COMPLETION_UNKNOWN,
+            format!("the outcome of the schema change is not known yet: {}", cause.message),
+        ),
+    };
+    error.with_hint(
+        "The build continues in the background. When it has left pg_stat_progress_create_index, check the table's \
+         definition.",
+    )
 }
 
 /// A deputy has the progress that it `saw`, and gives `false` if somebody else changes that: builders beside each other only slow each other down.

@@ -51,6 +51,7 @@ mod long_steps;
 mod losses;
 mod management;
 mod memory;
+mod migrate;
 mod package;
 mod parallel_reads;
 mod partial;

@@ -1,0 +1,106 @@
+//! Carries the statements of a migration through a short outage of the grid.
+
+use std::time::{Duration, Instant};
+
+use crate::session::Session;
+use crate::{Error, say};
+
+/// The total pause after which a statement is given up.
+const PAUSES_MAX: Duration = Duration::from_secs(60);
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The SQLSTATE of a statement that may have taken effect, or may still do so.
+pub(crate) const OUTCOME_UNKNOWN: &str = "40003";
+const UNAVAILABLE: &str = "58000";
+
+/// The pauses between the attempts at one statement.
+#[derive(Default)]
+pub(crate) struct Backoff {
+    paused: Duration,
+    /// The SQLSTATE that was last shown.
+    shown: String,
+}
+
+impl Backoff {
+    /// Pauses after an error that may pass, and returns any other. The caller deals with an unknown outcome.
+    pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
+        if self.paused >= PAUSES_MAX || !matches!(error.code(), Some("40001" | "40P01" | OUTCOME_UNKNOWN | UNAVAILABLE))
+        {
+            return Err(error);
+        }
+        if let Error::Statement { report, .. } = &error
+            && report.code() != self.shown
+        {
+            report.code().clone_into(&mut self.shown);
+            say(&format!("  Retrying: {}", report.field(b'M').unwrap_or_default()));
+        }
+        let pause = self.paused.clamp(FIRST_PAUSE, PAUSE_MAX);
+        tokio::time::sleep(pause).await;
+        self.paused += pause;
+        Ok(())
+    }
+}
+
+/// Whether a statement was refused because its object, or the table's primary key, exists.
+fn is_duplicate(error: &Error) -> bool {
+    matches!(error.code(), Some("42P06" | "42P07" | "42P16" | "42710" | "42723"))
+}
+
+impl Session {
+    /// Runs a query with one value that can safely run twice.
+    pub(crate) async fn value_with_retries(&mut self, sql: &str) -> Result<String, Error> {
+        let mut backoff = Backoff::default();
+        loop {
+            match self.row(sql).await {
+                Ok([value]) => return Ok(value),
+                Err(error) => backoff.pause(error).await?,
+            }
+        }
+    }
+
+    /// Runs a statement of a dump, and returns when its effect is complete.
+    ///
+    /// A dump names every object, and nobody else uses the database. So an object that exists after an attempt with an
+    /// unknown outcome is the result of that attempt.
+    pub(crate) async fn define(&mut self, sql: &str) -> Result<(), Error> {
+        let (mut backoff, mut may_exist) = (Backoff::default(), false);
+        loop {
+            match self.query(sql).await {
+                Ok(_) => return Ok(()),
+                // A build that fails removes its index, so the statement runs once more after it.
+                Err(error) if may_exist && is_duplicate(&error) => {
+                    self.await_builds().await?;
+                    match self.query(sql).await {
+                        Err(error) if !is_duplicate(&error) => backoff.pause(error).await?,
+                        _ => return Ok(()),
+                    }
+                }
+                Err(error) => {
+                    // Release 0.3 reports an unfinished build as an unavailable replica set.
+                    may_exist |= matches!(error.code(), Some(OUTCOME_UNKNOWN | UNAVAILABLE));
+                    backoff.pause(error).await?;
+                }
+            }
+        }
+    }
+
+    async fn await_builds(&mut self) -> Result<(), Error> {
+        let mut reported: Option<Instant> = None;
+        loop {
+            let rows = self
+                .value_with_retries("SELECT sum(tuples_done) FROM pg_catalog.pg_stat_progress_create_index")
+                .await?;
+            if rows.is_empty() {
+                return Ok(());
+            }
+            if reported.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+                say(&format!("  Waiting for the index build. Rows done: {rows}"));
+                reported = Some(Instant::now());
+            }
+            tokio::time::sleep(BUILD_POLL_INTERVAL).await;
+        }
+    }
+}
