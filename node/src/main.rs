@@ -93,6 +93,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name(instance::SERVING_THREADS)
+        .thread_stack_size(quorate_sql::parse::depth::THREAD_STACK)
         .enable_all()
         .build()
         .context("start the runtime")?;

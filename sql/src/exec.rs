@@ -9,6 +9,7 @@ mod collected;
 pub mod context;
 pub mod copy;
 mod create_as;
+mod cte;
 mod cursor_rows;
 pub(crate) mod ddl;
 pub(crate) mod ddl_scope;
@@ -37,6 +38,7 @@ mod row_limits;
 mod row_writer;
 mod select;
 mod source;
+mod spool;
 pub(crate) mod statement;
 mod statement_end;
 mod table_owner;
@@ -90,7 +92,7 @@ pub struct Run {
     pub commits: bool,
     /// Runs what the stages of a compiled plan cannot.
     pub engine: Arc<dyn relational::Engine>,
-    /// The inputs that correlated plans have read once and kept.
+    /// The CTEs, and the inputs of correlated plans, that are read once and kept.
     pub materialized: Materialized,
     /// Set by EXPLAIN ANALYZE.
     pub profile: Option<Profile>,
@@ -203,9 +205,6 @@ impl Run {
                 Value::Array(Arc::new(Array::new(element.clone(), values)))
             }
             Prerequisite::Exists(select) => Value::Bool(!self.collect(select, transaction, 1).await?.is_empty()),
-            Prerequisite::Rows(select) => {
-                return Ok(Slot::Rows(Arc::new(self.collect(select, transaction, usize::MAX).await?)));
-            }
             Prerequisite::TxidCurrent => Value::Int64(transaction.txid_current().await?),
             Prerequisite::TxidStatus(id) => match id.eval(&self.scope(), &[])?.as_i64() {
                 Some(id) => Value::from(database.txid_status(id).await?),

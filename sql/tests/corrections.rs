@@ -1,4 +1,4 @@
-//! Schema objects that predate a correction of their results: before, during and after the upgrade to feature level 3.
+//! Schema objects that predate a correction of their results: before, during and after an upgrade.
 
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
@@ -272,14 +272,14 @@ fn only_affected_objects_from_before_level_3_are_outdated() {
                              g bool generated always as ({condition}) stored);
              create index k on t (({condition})); create index p on t (id) where {condition}; create index on t (v, g)"
         ));
-        client.database.set_feature_level(3);
+        client.database.set_feature_level(4);
         assert_eq!(client.outdated(), if *is_affected && level == 2 { "c,g,k,p" } else { "" }, "{condition}");
     }
 }
 
 #[test]
-fn affected_operations_are_not_pushed_down_below_level_3() {
-    for level in [2, 3] {
+fn affected_operations_are_not_pushed_down_to_older_binaries() {
+    for level in [2, 3, 4] {
         let mut client = Client::at_level(level);
         client.run(&format!("create table t ({COLUMNS})"));
         for (condition, is_affected) in CONDITIONS {
@@ -289,7 +289,9 @@ fn affected_operations_are_not_pushed_down_below_level_3() {
                 format!("select count(*) from t group by {condition}"),
             ] {
                 let plan = client.run(&format!("explain {query}"));
-                assert_eq!(plan.contains("(at the replicas)"), !is_affected || level == 3, "{query}: {plan}");
+                // Level 3 may refuse a pattern that comes from a row.
+                let first_level = if condition.ends_with("~ zone") { 4 } else { 2 + u32::from(*is_affected) };
+                assert_eq!(plan.contains("(at the replicas)"), level >= first_level, "{query}: {plan}");
             }
         }
     }
@@ -360,16 +362,15 @@ fn indexes_on_regular_expressions_keep_the_old_matches_until_they_are_rebuilt() 
 }
 
 #[test]
-fn stored_patterns_that_are_refused_today_keep_their_tables_writable() {
+fn stored_patterns_in_rust_syntax_keep_their_meaning() {
     let mut client = Client::at_level(2);
     client.run(
-        "create table t (name text check (name ~ '^[a-z]{1,300}$'),
+        r"create table t (name text check (name ~ '^[a-z]{1,300}$' and name ~ 'n\b'),
                          rest text generated always as (regexp_replace(name, '(?<first>.)', '')) stored)",
     );
     client.database.set_feature_level(3);
     assert_eq!(client.run("insert into t values ('ann') returning rest"), "nn");
     assert_eq!(client.refused("insert into t values ('4')"), SqlState::CHECK_VIOLATION);
-    assert_eq!(client.refused("select 'a' ~ 'a{1,300}'"), SqlState::INVALID_REGULAR_EXPRESSION);
 }
 
 #[test]
@@ -446,4 +447,108 @@ fn long_products_are_rounded_and_new_values_wait_for_level_3() {
     for (statement, _) in statements {
         client.run(statement);
     }
+}
+
+#[test]
+fn an_index_on_substr_keeps_its_pattern_until_it_is_rebuilt() {
+    let mut client = Client::at_level(3);
+    client.run(
+        "create table t (s text constraint c check (substr(s, '3') <> ''),
+                         g text generated always as (substr(s, '3', '2')) stored);
+         create unique index tails on t (substr(s, '3')); create index on t (substr(s, 3))",
+    );
+    assert_eq!(client.run("insert into t values ('ab3def'), ('abcd') returning g"), "3d,cd");
+    assert_eq!(client.run("insert into t values ('xyz3') on conflict (substr(s, '3')) do nothing returning s"), "");
+    let query = "select s from t where substr(s, '3') = '3def'";
+    assert_eq!((client.run(query), client.outdated()), ("ab3def".into(), "c,g,tails".into()));
+    assert_eq!(client.begin_rebuild("tails"), None, "older binaries may still write");
+
+    client.database.set_feature_level(4);
+    client.run("delete from t where s = 'abcd'");
+    let build = client.begin_rebuild("tails").unwrap();
+    assert_eq!(client.finish(build), Ok(true));
+    client.run("insert into t values ('xyz3')");
+    assert_eq!((client.entries(), client.run(query), client.outdated()), (vec![2, 2], "ab3def".into(), "c,g".into()));
+}
+
+#[test]
+fn rust_patterns_reach_replicas_and_indexes_at_level_4() {
+    let mut client = Client::at_level(2);
+    client.run(r"create table t (s text); create index letters on t (s) where s ~ '\p{L}'");
+    client.run("insert into t values ('a b'), ('1')");
+    for (level, rebuilt) in [(3, Err(SqlState::INVALID_REGULAR_EXPRESSION)), (4, Ok(true))] {
+        client.database.set_feature_level(level);
+        for (syntax, pattern) in [("postgresql", r"b\z"), ("rust", r"a\b")] {
+            client.run(&format!("set quorate.regex_syntax = {syntax}"));
+            let query = format!("select s as level_{level} from t where s ~ '{pattern}'");
+            assert_eq!(client.run(&query), "a b");
+            assert_eq!(client.run(&format!("explain {query}")).contains("(at the replicas)"), level == 4, "{query}");
+        }
+        let build = client.begin_rebuild("letters").unwrap();
+        assert_eq!((client.finish(build), client.entries()), (rebuilt, vec![1]));
+    }
+}
+
+#[test]
+fn nested_and_repeated_patterns_need_little_stack() {
+    use quorate_sql::databases::Ctype;
+    use quorate_sql::functions::regex_matches;
+
+    let forms =
+        [("(", ")"), ("(b|", ")*"), ("(?=", ")"), ("(?i:", ")"), ("[", "]"), ("", "*"), ("", "{1}"), ("b|", "")];
+    let run = move || {
+        for ((open, close), depth) in forms.into_iter().flat_map(|form| [80, 248, 2000].map(|depth| (form, depth))) {
+            for end in ["", r"\z", r"(b?)\1"] {
+                let pattern = format!("{}a{}{end}", open.repeat(depth), close.repeat(depth));
+                if let Err(error) = regex_matches(Ctype::Ascii, "a", &pattern, false) {
+                    assert_eq!(error.code, SqlState::INVALID_REGULAR_EXPRESSION, "{open}a{close}{end}, {depth} times");
+                }
+            }
+        }
+    };
+    std::thread::Builder::new().stack_size(256 << 10).spawn(run).unwrap().join().unwrap();
+}
+
+#[test]
+fn definitions_that_use_the_client_address_as_text_keep_working() {
+    let mut client = Client::at_level(3);
+    client.run(
+        "create table t (a text default inet_client_addr(), b text default coalesce(inet_client_addr(), 'local'),
+                         check (length(inet_server_addr()) > 0));
+         create view old as select inet_client_addr() as address;
+         create function g() returns setof text language plpgsql as 'begin return query select inet_client_addr(); end';
+         create function f() returns text language plpgsql as $$begin return coalesce(inet_client_addr(), '-'); end$$",
+    );
+    client.database.set_feature_level(4);
+    client.run(
+        "alter table t add c inet default inet_client_addr();
+         create view new as select inet_client_addr() as address;
+         create view restored as select coalesce(inet_client_addr(), 'none'::text) as address",
+    );
+    assert_eq!(client.run("insert into t (a) values (upper(inet_client_addr())) returning b, f()"), "local,-");
+    let types =
+        "select pg_typeof(o.address)::text, pg_typeof(n.address)::text, r.address from old o, new n, restored r";
+    assert_eq!(client.run(types), "text,inet,none");
+    assert_eq!(client.run("select count(*) from g()"), "1");
+}
+
+#[test]
+fn routines_and_copies_of_definitions_keep_the_patterns_of_substr() {
+    let mut client = Client::at_level(3);
+    client.run(
+        "create function tail(s text) returns text immutable return substr(s, '2');
+         create function f(s text) returns text immutable language plpgsql as 'begin return tail(s); end';
+         create function g(s text) returns text immutable return substr(s, 'l+');
+         create table t (s text check (substr(s, 'l+') <> '')); create index tails on t (f(s)) where f(s) <> '';
+         create index on t (g(s))",
+    );
+    client.run("insert into t values ('a2b'), ('hello')");
+    let query = "select s from t where f(s) = 'ello' and f(s) <> '' and g(s) = 'll'";
+    assert_eq!((client.run(query), client.entries(), client.outdated()), ("hello".into(), vec![1, 2], "tails".into()));
+    client.database.set_feature_level(4);
+    let build = client.begin_rebuild("tails").unwrap();
+    assert_eq!((client.finish(build), client.entries(), client.run(query)), (Ok(true), vec![2, 2], "hello".into()));
+    client.run("create table u (like t including all)");
+    let check = client.run("select pg_get_constraintdef(oid) from pg_constraint where conrelid = 'u'::regclass");
+    assert!(check.contains("\"substring\"(s, 'l+'::text)"), "{check}");
 }

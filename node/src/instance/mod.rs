@@ -161,6 +161,7 @@ async fn run_in(
         .context("start the runtime of consensus")?;
     let background = tokio::runtime::Builder::new_multi_thread()
         .thread_name("background")
+        .thread_stack_size(quorate_sql::parse::depth::THREAD_STACK)
         .on_thread_start(quorate_budget::lower_priority)
         .enable_all()
         .build()

@@ -5,6 +5,8 @@ pub mod testing;
 
 pub use routine_call::RoutineCall;
 
+use std::net::SocketAddr;
+
 use crate::board::{AdvisoryLock, Signal};
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table};
 use crate::corrections::Semantics;
@@ -54,6 +56,15 @@ pub enum SessionCall<'a> {
     Blockers(i32),
     /// `pg_stat_statements_reset`.
     ResetStatements,
+}
+
+/// The two ends of a client's connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Endpoints {
+    /// The address from which the client connected.
+    pub client: SocketAddr,
+    /// The address at which the gateway accepted it.
+    pub server: SocketAddr,
 }
 
 /// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
@@ -118,6 +129,24 @@ pub trait EvalContext: Send + Sync {
     }
     /// The process id that was reported to the client.
     fn backend_pid(&self) -> i32;
+    /// `None` for a session without a network connection.
+    fn endpoints(&self) -> Option<Endpoints> {
+        None
+    }
+    /// The number of full scans of the table with this OID, by all gateways.
+    ///
+    /// # Errors
+    /// 40001 if too many statements are waiting.
+    fn table_scans(&self, _oid: u32) -> Result<u64, Error> {
+        Ok(0)
+    }
+    /// Whether the system catalog of this name has a row with this OID.
+    ///
+    /// # Errors
+    /// As [`EvalContext::rights`].
+    fn has_system_row(&self, _catalog: &str, _oid: u32) -> Result<bool, Error> {
+        Ok(false)
+    }
     /// `pg_trigger_depth()`.
     fn trigger_depth(&self) -> u32 {
         0

@@ -20,6 +20,7 @@ mod bits;
 mod calls;
 mod catalog;
 mod collation;
+mod connection;
 mod date_make;
 mod date_parts;
 mod dates;
@@ -74,13 +75,14 @@ pub use aggregate::{
 };
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
 pub use collation::{collated_case_mapping, collation_key, require_icu_collation, text_of_collation_key};
+pub use connection::address_as_text;
 pub use date_parts::extract;
 pub use operator_list::{ListedOperator, listed_operators};
 pub use operators::{require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
 pub use reg::{SUPPORT_TYPES, SupportFunction, io_function, support_function, support_functions};
-pub use regexp::regex_is_unchanged;
+pub use regexp::{is_postgres_regex, regex_is_unchanged, rust_regex};
 pub use registry::{
     Argument, Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
     choose_routine, listed, overloads, procedure_by_oid, undefined_function,

@@ -24,6 +24,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use quorate_sql::catalog::Roles;
+use quorate_sql::context::Endpoints;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::relational::Engine;
 use quorate_sql::format::Charset;
@@ -336,6 +337,7 @@ impl Gateway {
             _ => return,
         };
         let (socket, encryption) = client.stream.into_parts();
+        let endpoints = socket.local_addr().ok().map(|server| Endpoints { client: address, server });
         let socket = Arc::new(socket);
         let applicant = Applicant {
             gateway: (self.databases.gateway_number() % 2048) as u16,
@@ -357,7 +359,7 @@ impl Gateway {
         match session {
             Ok((session, greeting)) => {
                 io.output.extend_from_slice(&greeting);
-                session.introduce(Some(address));
+                session.introduce(endpoints);
                 Conversation::new(io, session, member, self.metrics.clone(), pace).run(FAREWELL_TIMEOUT).await;
             }
             Err(error) => {

@@ -43,6 +43,7 @@ pub fn put_row(
             format::encode_binary(value, &column.ty, out)
                 .and_then(|()| charset.encode_binary_tail(&column.ty, from, out))
         } else {
+            value.admit_text().inspect_err(|_| out.truncate(whole))?;
             format::encode_text(value, &column.ty, settings, out);
             charset.encode_tail(from, out)
         };

@@ -24,6 +24,7 @@ mod cursor;
 mod data_type;
 pub mod database;
 pub mod ddl;
+pub mod depth;
 mod dialect;
 mod explain;
 mod index;
@@ -32,6 +33,7 @@ pub mod long_list;
 mod merge;
 mod modifying;
 mod nested_clauses;
+mod numbers;
 pub mod plpgsql;
 pub mod privileges;
 pub mod qualified;
@@ -46,6 +48,7 @@ mod storage_options;
 pub mod stored;
 mod string_calls;
 mod strings;
+pub mod syntax;
 mod table;
 mod target_subscripts;
 pub mod type_references;
@@ -245,7 +248,13 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
     if start != START {
         tokens.iter_mut().for_each(|token| token.span = Span::new(shift(token.span.start), shift(token.span.end)));
     }
-    refuse_misread(text, &tokens, positions)?;
+    for token in &mut tokens {
+        if let Token::Number(digits, _) = &mut token.token {
+            digits.retain(|digit| digit != '_');
+        }
+    }
+    dialect::unreserve_names(&mut tokens);
+    refuse_misread(text, &tokens)?;
     if is_long {
         tokens.shrink_to_fit();
         quorate_budget::admit(size_of_val(&tokens[..]))?;
@@ -253,16 +262,8 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
     Ok(tokens)
 }
 
-/// Refuses the two forms that the tokenizer silently reads as something else: it takes `0x1F` for `X'1F'`, and drops
-/// the character after `&>`.
-fn refuse_misread(text: &str, tokens: &[TokenWithSpan], positions: &Positions) -> Result<(), Error> {
-    let is_number = |TokenWithSpan { token, span }: &&TokenWithSpan| {
-        let Token::HexStringLiteral(digits) = token else { return false };
-        span.start.line == span.end.line && span.start.column + digits.len() as u64 + 2 == span.end.column
-    };
-    if let Some(number) = tokens.iter().find(is_number) {
-        return Err(Error::syntax("trailing junk after numeric literal").located(positions.at(number.span.start)));
-    }
+/// Refuses `&>` without a space after it, because the tokenizer drops the next character.
+fn refuse_misread(text: &str, tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let loses_character = |lexeme: std::ops::Range<usize>| {
         let rest = &text.as_bytes()[lexeme.start..];
         matches!(rest, [b'&', b'>', next, ..] if !next.is_ascii_whitespace())
@@ -293,11 +294,15 @@ fn ended(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) 
 /// Parses a lone expression, such as a stored default.
 ///
 /// # Errors
-/// 42601.
+/// 42601, 54001.
 pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let failed = |error: ParserError| Error::syntax(error.to_string());
     let dialect = QuorateDialect::new(text.len());
-    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).try_with_sql(text).map_err(failed)?;
+    let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    dialect::unreserve_names(&mut tokens);
+    depth::refuse_deep_trees(&tokens)?;
+    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let expression = parser.parse_expr().map_err(failed)?;
     match parser.peek_token_ref().token {
         Token::EOF => Ok(expression),
@@ -332,6 +337,7 @@ fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     nested_clauses::rewrite(tokens);
     target_subscripts::rewrite(tokens);
     check::refuse_long_chains(tokens)?;
+    depth::refuse_deep_trees(tokens)?;
     check::refuse_repeated_reading(tokens)
 }
 

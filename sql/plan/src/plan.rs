@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod binder;
+pub mod cte;
 pub mod effects;
 pub mod estimate;
 pub mod explain;
@@ -16,6 +17,7 @@ pub mod init_calls;
 pub mod inverted;
 pub mod join_filter;
 pub mod level;
+pub mod limits;
 pub mod locking;
 pub mod merge;
 pub mod name_scope;
@@ -46,6 +48,7 @@ mod aggregates;
 mod arrays;
 mod assignment;
 mod calls;
+mod chains;
 mod choice;
 pub mod collation;
 mod copy;
@@ -65,6 +68,7 @@ mod outer;
 mod output;
 mod records;
 mod recursion;
+mod regex_syntax;
 mod routine_lookup;
 mod row_order;
 mod row_security;
@@ -74,7 +78,9 @@ mod similar;
 mod stages;
 mod system_columns;
 mod table_functions;
+mod text_results;
 mod tree;
+mod untyped;
 mod user_types;
 mod volatile;
 mod windows;
@@ -97,6 +103,7 @@ use write::{ChangePlan, CopyInPlan, InsertPlan};
 use crate::answer::Column;
 use crate::catalog::{Catalog, SearchPath, Sequence, Table};
 use crate::context::EvalContext;
+use crate::corrections::Correction;
 use crate::error::Error;
 use crate::parse::privileges::Privileges;
 use crate::parse::{Parsed, Statement, TableLock};
@@ -122,6 +129,8 @@ pub struct Plan {
     pub columns: Option<Arc<[Column]>>,
     /// To be worked out before the body, in order.
     pub prerequisites: Vec<Prerequisite>,
+    /// Its uncorrelated materialized CTEs. Each runs when a reference first needs its rows.
+    pub ctes: Vec<cte::Cte>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
     /// Sequences that it is known to draw from.
@@ -214,7 +223,7 @@ impl Plan {
         parameters: &[Option<Type>],
         pasts: &[Arc<dyn Past>],
     ) -> Result<Plan, Error> {
-        Plan::build(parsed, catalog, context, parameters, pasts, None)
+        text_results::or_with_text_results(|| Plan::build(parsed, catalog, context, parameters, pasts, None))
     }
 
     /// Plans a statement inside a routine. Its parameters are the variables that it uses.
@@ -227,7 +236,7 @@ impl Plan {
         context: &dyn EvalContext,
         scope: RoutineScope<'_>,
     ) -> Result<Plan, Error> {
-        Plan::build(parsed, catalog, context, &[], &[], Some(scope))
+        text_results::or_with_text_results(|| Plan::build(parsed, catalog, context, &[], &[], Some(scope)))
     }
 
     fn build(
@@ -257,7 +266,7 @@ impl Plan {
                 return Err(Error::syntax("WITH RECURSIVE is not supported for MERGE statement"));
             }
             binder.is_top_level = true;
-            binder.bind_with(with, None)?;
+            binder.bind_with(with, with::WithOwner::Change(change))?;
             statement = change;
         }
         let mut body = match statement {
@@ -284,6 +293,9 @@ impl Plan {
         };
         let mut table_query = create_as::bind(&mut binder, statement)?;
         let call = if let Statement::Call(call) = statement { Some(binder.bind_call_statement(call)?) } else { None };
+        if binder.has_retyped_parameters {
+            return Plan::build(parsed, catalog, context, &binder.parameters, pasts, scope);
+        }
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
         let (executor, scanned_partitions) = (optimizer.executor, optimizer.scanned_partitions);
@@ -303,6 +315,7 @@ impl Plan {
             parameters: binder.parameter_types()?,
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),
+            ctes: std::mem::take(&mut binder.ctes),
             tables: std::mem::take(&mut binder.tables),
             sequences: std::mem::take(&mut binder.sequences),
             names: std::mem::take(&mut binder.names),
@@ -328,9 +341,11 @@ impl Plan {
     }
 
     /// Whether the optimizer would still choose it: its statistics have not changed materially, nor has the executor.
-    /// A plan that applies policies also needs `row_security` to be on.
+    /// A plan that applies policies also needs `row_security` to be on, and one with patterns the same syntax.
     pub fn is_current(&self, context: &dyn EvalContext) -> bool {
         self.names.policies.is_allowed(context)
+            && self.names.has_rust_regex.is_none_or(|is_rust| is_rust == regex_syntax::is_rust(context))
+            && self.names.has_corrected_substr.is_none_or(|was| was == Correction::SubstrPositions.is_active())
             && self.executor.is_none_or(|executor| executor == Executor::of(context))
             && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
                 context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)

@@ -13,12 +13,7 @@ pub fn to_engine(error: Error) -> DataFusionError {
 /// The engine's, or ours that it carried.
 pub fn from_engine(error: DataFusionError) -> Error {
     if is_out_of_disk(&error) {
-        return Error::new(SqlState::DISK_FULL, "not enough disk space for the query's temporary files")
-            .with_detail(
-                "The temporary files of all queries on an instance are limited to spill_limit, and cannot grow \
-                 when free space is close to disk_reserve.",
-            )
-            .with_hint("Select fewer rows or columns, raise spill_limit, or free disk space in the data directory.");
+        return out_of_disk();
     }
     match error {
         DataFusionError::External(inner) => match inner.downcast::<Error>() {
@@ -57,9 +52,19 @@ pub fn from_engine(error: DataFusionError) -> Error {
     }
 }
 
+/// 53100.
+pub fn out_of_disk() -> Error {
+    Error::new(SqlState::DISK_FULL, "not enough disk space for the query's temporary files")
+        .with_detail(
+            "The temporary files of all queries on an instance are limited to spill_limit, and cannot grow \
+             when free space is close to disk_reserve.",
+        )
+        .with_hint("Select fewer rows or columns, raise spill_limit, or free disk space in the data directory.")
+}
+
 /// The engine has no kind of error for its own limit, only words.
-fn is_out_of_disk(error: &DataFusionError) -> bool {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+pub fn is_out_of_disk(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |error| error.source());
     causes
         .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
         .any(|cause| cause.kind() == ErrorKind::StorageFull || cause.to_string().contains("max_temp_directory_size"))

@@ -16,6 +16,7 @@ mod equivalences;
 mod error;
 mod expand;
 mod expression;
+mod limits;
 mod pace;
 mod required_sorts;
 mod rows;
@@ -39,7 +40,7 @@ use datafusion::physical_optimizer::sanity_checker::SanityCheckPlan;
 use datafusion::prelude::SessionConfig;
 use quorate_sql::error::Error;
 use quorate_sql::exec::Frame;
-use quorate_sql::exec::relational::{self, RowSource, SpillFile};
+use quorate_sql::exec::relational::{self, RowSource, SpillFile, SpillPurpose};
 use quorate_sql::plan::relational::Node;
 use tokio::sync::mpsc;
 
@@ -128,7 +129,8 @@ impl Engine {
                 .with_config(config)
                 .with_runtime_env(runtime.clone())
                 .with_query_planner(Arc::new(expand::Planner))
-                .with_physical_optimizer_rules(rules);
+                .with_optimizer_rules(limits::logical_rules())
+                .with_physical_optimizer_rules(limits::physical_rules(rules));
             Arc::new(builder.build())
         };
         // One partition: a query shares its instance with many others, and its leaves come through one channel anyway. The engine considers joins
@@ -161,11 +163,12 @@ impl relational::Engine for Engine {
         let (requests, wanted) = mpsc::unbounded_channel();
         let mut translator = Translator::new(shared.clone(), requests);
         let Relation { plan, columns, types, .. } = translator.query(node)?;
+        limits::admit(&plan)?;
         debug_assert_eq!(plan.schema().fields().len(), columns.len(), "a plan gives the columns that it says");
         Ok(Box::new(Rows::new(self.states.clone(), plan, types, shared, translator.leaves, wanted)))
     }
 
-    fn spill_file(&self) -> Result<Box<dyn SpillFile>, Error> {
-        Ok(Box::new(spill::TemporaryFile::create(self.states.quick.runtime_env().disk_manager.clone())?))
+    fn spill_file(&self, purpose: SpillPurpose) -> Result<Box<dyn SpillFile>, Error> {
+        Ok(Box::new(spill::TemporaryFile::create(self.states.quick.runtime_env().disk_manager.clone(), purpose)?))
     }
 }

@@ -277,6 +277,7 @@ impl Threads {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
             .thread_name("joins")
+            .thread_stack_size(quorate_sql::parse::depth::THREAD_STACK)
             .on_thread_start(quorate_budget::lower_priority)
             .enable_all()
             .build()?;

@@ -87,6 +87,7 @@ fn column(name: &str) -> EngineExpr {
 
 /// Applies a builder's step.
 fn build(builder: Result<LogicalPlanBuilder, datafusion::common::DataFusionError>) -> Result<LogicalPlan, Error> {
+    quorate_sql::plan::limits::check_limits()?;
     builder.and_then(LogicalPlanBuilder::build).map_err(from_engine)
 }
 
@@ -196,6 +197,7 @@ impl Translator {
             }
             Node::Set { kind, all, left, right } => self.set(*kind, *all, left, right),
             Node::Recursive { id, first, step, all } => self.recursive(*id, first, step, *all),
+            Node::With { .. } => Err(Error::internal("a local CTE has reached the batch executor")),
             Node::Work { id, types } => self.work(*id, types),
         }
     }

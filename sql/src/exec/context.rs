@@ -17,7 +17,7 @@ use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, denied, oids};
-use crate::context::{EvalContext, SequenceCall, SessionCall};
+use crate::context::{Endpoints, EvalContext, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
 use crate::databases::{Ctype, DatabaseInfo};
@@ -152,6 +152,7 @@ pub struct Identity {
     pub process_id: i32,
     /// The OID of the role that its client has proved to be.
     pub(crate) proved: OnceLock<u32>,
+    pub(crate) endpoints: OnceLock<Endpoints>,
     /// Those that were asked for last, with the role that was set.
     rights: Mutex<Option<KeptRights>>,
 }
@@ -161,7 +162,14 @@ type KeptRights = ([Option<String>; 2], Arc<Rights>);
 
 impl Identity {
     pub(crate) fn new(user: String, database: String, process_id: i32) -> Identity {
-        Identity { user, database, process_id, proved: OnceLock::new(), rights: Mutex::default() }
+        Identity {
+            user,
+            database,
+            process_id,
+            proved: OnceLock::new(),
+            endpoints: OnceLock::new(),
+            rights: Mutex::default(),
+        }
     }
 
     /// What it may do now, as `role` if one is set. Errors: see [`Rights::of_session`].
@@ -283,6 +291,21 @@ impl EvalContext for StatementContext {
 
     fn backend_pid(&self) -> i32 {
         self.identity.process_id
+    }
+
+    fn endpoints(&self) -> Option<Endpoints> {
+        self.identity.endpoints.get().copied()
+    }
+
+    fn table_scans(&self, oid: u32) -> Result<u64, Error> {
+        Ok(virtual_tables::Gateways::tables(self)?.get(&oid).map_or(0, |used| used.scans))
+    }
+
+    fn has_system_row(&self, catalog: &str, oid: u32) -> Result<bool, Error> {
+        let table =
+            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
+        let column = table.columns().iter().position(|(name, _)| *name == "oid");
+        Ok(self.virtual_rows(&table, column.as_slice(), None)?.contains(&vec![Value::Oid(oid)]))
     }
 
     fn trigger_depth(&self) -> u32 {

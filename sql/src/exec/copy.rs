@@ -330,6 +330,7 @@ impl CopyOutState {
             ends.clear();
             for (value, column) in row.iter().zip(columns) {
                 value.admit_copy()?;
+                value.admit_text()?;
                 let start = text.len();
                 encode_text(value, &column.ty, settings, &mut text);
                 ends.push((!value.is_null()).then_some((start, text.len())));

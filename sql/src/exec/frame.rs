@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use super::Run;
+use super::cte::LocalCtes;
 use crate::error::Error;
 use crate::plan::expression::{Scope, Slot};
 use crate::plan::operator::SMALL_WORK_MEMORY;
@@ -17,6 +18,8 @@ pub struct Frame<'a> {
     run: &'a Run,
     /// By argument number.
     pub arguments: &'a [Slot],
+    /// The local CTEs of the innermost query around the plan that has any.
+    pub(super) ctes: Option<&'a LocalCtes<'a>>,
     /// If memory runs out, the query starts again on the batch executor, which can spill.
     pub(super) can_restart: bool,
     /// The bytes that a sort or a grouping may hold before it restarts. It hides [`Run::work_memory`].
@@ -34,7 +37,7 @@ impl Deref for Frame<'_> {
 impl<'a> Frame<'a> {
     /// For a plan that is not correlated.
     pub fn new(run: &'a Run) -> Frame<'a> {
-        Frame { run, arguments: &[], can_restart: false, work_memory: run.work_memory }
+        Frame { run, arguments: &[], ctes: None, can_restart: false, work_memory: run.work_memory }
     }
 
     /// The scope of the plan's expressions.
@@ -46,7 +49,7 @@ impl<'a> Frame<'a> {
     where
         'a: 'b,
     {
-        Frame { run: self.run, arguments, can_restart: self.can_restart, work_memory: self.work_memory }
+        Frame { arguments, ..*self }
     }
 
     /// For a stage whose input must not be read again. Only the session's memory limit applies.

@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 pub use materialize::Materialized;
 pub(super) use subplans::evaluate_for_row;
 
+use super::cte::WithState;
 use super::reader::Reader;
 use super::relational::RowSource;
 use super::{BATCH_ROWS, Frame, SelectStream, memory, window};
@@ -46,6 +47,7 @@ pub(super) enum OperatorState {
     Subplans(subplans::State),
     Materialize(materialize::State),
     Shared(shared::State),
+    With(WithState),
     Append(sets::Append),
     Partitions(partitions::State),
     SetOperation(sets::SetOperation),
@@ -71,6 +73,7 @@ impl OperatorState {
             Operator::Subplans(plan) => OperatorState::Subplans(subplans::State::new(start(&plan.input)?, hint)),
             Operator::Materialize(_) => OperatorState::Materialize(materialize::State::Unstarted(hint)),
             Operator::Shared(_) => OperatorState::Shared(shared::State::Unstarted),
+            Operator::With(plan) => OperatorState::With(WithState::new(plan, start(&plan.input)?, frame)),
             Operator::Append(_) => OperatorState::Append(sets::Append::new(hint)),
             Operator::Partitions(scan) => OperatorState::Partitions(partitions::State::new(scan, frame, hint)),
             Operator::SetOperation(plan) => OperatorState::SetOperation(sets::SetOperation::new(start(&plan.left)?)),
@@ -112,6 +115,7 @@ impl OperatorState {
             (State::Subplans(state), Plan::Subplans(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Materialize(state), Plan::Materialize(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Shared(state), Plan::Shared(plan)) => state.next(plan, frame, reader).boxed(),
+            (State::With(state), Plan::With(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Append(state), Plan::Append(plans)) => state.next(plans, frame, reader, demand).boxed(),
             (State::Partitions(state), Plan::Partitions(scan)) => state.next(scan, frame, reader, demand).boxed(),
             (State::SetOperation(state), Plan::SetOperation(plan)) => state.next(plan, frame, reader).boxed(),

@@ -64,6 +64,11 @@ pub async fn run_parts(
     super::triggers::begin_statement(&plan.body, &mut end.queue, run, marked.transaction).await?;
     let mut unread = Vec::new();
     for prerequisite in &plan.prerequisites {
+        if let Prerequisite::Part(part) = prerequisite {
+            for index in &part.locking_ctes {
+                Box::pin(super::cte::complete(*index, run, marked.transaction)).await?;
+            }
+        }
         let slot = match prerequisite {
             Prerequisite::Part(part) if part.is_read => {
                 Slot::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.rows.into())

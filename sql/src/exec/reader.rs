@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 
+use super::cte::{self, CteRequest};
 use super::{Meter, Run, evaluate};
 use crate::error::Error;
 use crate::plan::routine_call::Callee;
@@ -140,6 +141,23 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Computes further rows of one of the statement's CTEs. That always reads the transaction directly, so no batched
+    /// run is ever suspended or dropped in the middle of it.
+    pub(super) fn advance_cte<'f>(
+        &'f mut self,
+        index: usize,
+        request: CteRequest,
+        run: &'f Run,
+    ) -> BoxFuture<'f, Result<(), Error>> {
+        match self {
+            Reader::Direct(_) => Box::pin(cte::advance(index, request, run, self)),
+            Reader::Batched(batcher) => {
+                Box::pin(batcher.ask(move |queue, reply| queue.ctes.push((index, request, reply))))
+            }
+            Reader::Metered(inner, _) => inner.advance_cte(index, request, run),
+        }
+    }
+
     /// Only storage knows how many rows a pushed-down filter dropped, so the `meter` goes with the request.
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>, meter: Option<Meter>) -> Result<ScanPage, Error> {
         match (self, meter) {
@@ -177,6 +195,7 @@ struct Queue {
     ranges: Vec<(RangeScan, Reply<Vec<RangeRows>>)>,
     scans: Vec<ScanRequest>,
     calls: Vec<(Arc<Callee>, Row, Reply<Value>)>,
+    ctes: Vec<(usize, CteRequest, Reply<()>)>,
 }
 
 /// Collects the reads of concurrent runs.
@@ -228,7 +247,8 @@ impl Batcher {
                         let is_idle = queue.gets.is_empty()
                             && queue.ranges.is_empty()
                             && queue.scans.is_empty()
-                            && queue.calls.is_empty();
+                            && queue.calls.is_empty()
+                            && queue.ctes.is_empty();
                         return if is_idle { Poll::Pending } else { Poll::Ready(None) };
                     }
                 }
@@ -244,10 +264,15 @@ impl Batcher {
     /// A run may have been dropped meanwhile, so a reply that nobody receives is no error.
     async fn flush(&self, run: &Run, reader: &mut Reader<'_>) -> Result<(), Error> {
         let calls = std::mem::take(&mut self.queue().calls);
-        if !calls.is_empty() {
+        let ctes = std::mem::take(&mut self.queue().ctes);
+        if !calls.is_empty() || !ctes.is_empty() {
             // The reads wait, so that those which follow the calls can join them.
             for (callee, arguments, reply) in calls {
                 drop(reply.send(reader.call(&callee, arguments, run).await?));
+            }
+            for (index, request, reply) in ctes {
+                reader.advance_cte(index, request, run).await?;
+                let _is_received = reply.send(());
             }
             return Ok(());
         }

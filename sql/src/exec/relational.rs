@@ -22,9 +22,18 @@ pub trait Engine: Send + Sync {
     ///
     /// # Errors
     /// 0A000 if the engine has no disk. Also fails if the file cannot be created.
-    fn spill_file(&self) -> Result<Box<dyn SpillFile>, Error> {
+    fn spill_file(&self, _: SpillPurpose) -> Result<Box<dyn SpillFile>, Error> {
         Err(Error::unsupported("spilling to disk", "This host has no temporary files."))
     }
+}
+
+/// The use of a temporary file, which decides its share of the disk budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpillPurpose {
+    /// A query, which fails if it cannot spill. It may use the whole budget.
+    Query,
+    /// A sort of records that will be stored. It leaves half the budget to those records and to queries.
+    BulkLoad,
 }
 
 /// A temporary file, which is deleted when dropped. Its methods block.

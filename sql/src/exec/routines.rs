@@ -35,13 +35,11 @@ use crate::cancel::check_interrupt;
 use crate::context::{EvalContext as _, RoutineCall};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::Language;
+use crate::parse::depth::with_statement_stack;
 use crate::parse::privileges::Privileges;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
-/// The stack that one level of nesting may use. It may parse and plan a statement.
-const STACK_RESERVE: usize = 1536 << 10;
-const STACK_SEGMENT: usize = 8 << 20;
 /// Up to this many levels, it costs little to poll through all of them again after each yield.
 const SHALLOW_DEPTH: u32 = 4;
 
@@ -138,7 +136,7 @@ impl<T> Future for OnGrowingStack<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        stacker::maybe_grow(STACK_RESERVE, STACK_SEGMENT, || {
+        with_statement_stack(|| {
             let polled = self.0.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(context));
             if polled.is_ready() {
                 self.0 = None;
@@ -151,7 +149,7 @@ impl<T> Future for OnGrowingStack<'_, T> {
 impl<T> Drop for OnGrowingStack<'_, T> {
     fn drop(&mut self) {
         if let Some(future) = self.0.take() {
-            stacker::maybe_grow(STACK_RESERVE, STACK_SEGMENT, || drop(future));
+            with_statement_stack(|| drop(future));
         }
     }
 }

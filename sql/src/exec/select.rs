@@ -385,7 +385,7 @@ impl SelectStream {
         run: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
-        let has_effects = run.context.catalog.has_routines() && plan.has_effects();
+        let has_effects = run.context.catalog.has_routines() && plan.repeats_effects();
         let run = &if has_effects { run.without_restart() } else { *run };
         let wanted = self.left.map(|_| self.wanted());
         if let Some(wanted) = wanted

@@ -1,9 +1,12 @@
 //! Where rows come from: pieces of tables, series, lists.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 
+use super::cte::CteReader;
 use super::index_reader::IndexReader;
 use super::locking::RowLocker;
 use super::operator::OperatorState;
@@ -79,6 +82,7 @@ pub(super) enum SourceState {
     Rows(std::vec::IntoIter<Row>),
     /// Kept rows, and how many have been given.
     Kept(Arc<Vec<Row>>, usize),
+    Cte(CteReader),
     Table(TableReader),
     Subquery(Box<SelectStream>),
     Locked(Box<RowLocker>),
@@ -111,6 +115,7 @@ impl SourceState {
                 SourceState::Rows(run.context.virtual_rows(table, wanted, selection.as_ref())?.into_iter())
             }
             Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
+            Source::Cte(_) => SourceState::Cte(CteReader::new(limit)),
             Source::Subquery(plan, _) => {
                 SourceState::Subquery(Box::new(deeper(|| SelectStream::start(plan, run, limit))?))
             }
@@ -137,6 +142,7 @@ impl SourceState {
             SourceState::OneRow(left) => !left,
             SourceState::Table(reader) => reader.is_done(),
             SourceState::Subquery(stream) => stream.is_done(),
+            SourceState::Cte(reader) => reader.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Kept(rows, given) => rows.len() == *given,
@@ -205,6 +211,9 @@ impl SourceState {
                 *given = end;
                 Ok((!batch.is_empty()).then_some(batch))
             }
+            (SourceState::Cte(reader), Source::Cte(scan)) => {
+                polled_deeper(reader.next(scan, run, storage, demand)).await
+            }
             (SourceState::Table(reader), Source::Table(access)) => {
                 let found = reader.next(access, run, storage).await?;
                 Ok(found.map(|found| found.into_iter().map(|found| found.into_row(access)).collect()))
@@ -234,8 +243,26 @@ pub(super) fn deeper<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }
 
-pub(super) fn polled_deeper<F: Future + Unpin>(mut input: F) -> impl Future<Output = F::Output> {
-    std::future::poll_fn(move |context| deeper(|| std::pin::Pin::new(&mut input).poll(context)))
+/// Polls and drops a future with enough stack. A cancelled statement drops all its nested futures at once.
+pub(super) fn polled_deeper<F: Future + Unpin>(input: F) -> impl Future<Output = F::Output> {
+    Deep(Some(input))
+}
+
+struct Deep<F>(Option<F>);
+
+impl<F: Future + Unpin> Future for Deep<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let input = self.0.as_mut().expect("only dropping takes the future out");
+        deeper(|| Pin::new(input).poll(context))
+    }
+}
+
+impl<F> Drop for Deep<F> {
+    fn drop(&mut self) {
+        deeper(|| self.0 = None);
+    }
 }
 
 /// A piece of a scan with a program.

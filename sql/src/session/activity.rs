@@ -1,6 +1,5 @@
 //! What a session tells those who watch it. Its host says when a statement has ended, since only that knows when the last row has left.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use super::Session;
 use super::api::TransactionStatus;
 use super::prepared::Compiled;
 use crate::board::Member;
+use crate::context::Endpoints;
 use crate::statistics::{SlowStatement, State};
 
 /// Tells from any thread what a session is doing.
@@ -52,7 +52,8 @@ impl Session {
     }
 
     /// Says who its client is: at first, and when `application_name` has changed.
-    pub fn introduce(&self, client: Option<SocketAddr>) {
+    pub fn introduce(&self, endpoints: Option<Endpoints>) {
+        let client = endpoints.map(|endpoints| self.identity.endpoints.get_or_init(|| endpoints).client);
         let (name, mut activity) = (self.application_name(), self.member().activity());
         (activity.client, activity.application_name) = (client.or(activity.client), name);
     }

@@ -23,6 +23,7 @@ use crate::parse::database::{CreateDatabase, DatabaseAction, DatabaseStatement};
 use crate::parse::ddl::Change;
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::parse::roles::RoleName;
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{Parsed, Positions, Statement};
 use crate::settings::{Isolation, Settings};
 use crate::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
@@ -139,7 +140,7 @@ impl Session {
         if let Err(error) = self.refuse_in_block(&format!("{tag} for another database")) {
             return Some(Err(error));
         }
-        let (name, parsed) = (name.to_owned(), Parsed::inner(Arc::new(statement.clone()), positions.clone()));
+        let (name, parsed) = (name.to_owned(), Parsed::inner(Arc::new(statement.deep_copy()), positions.clone()));
         Some(self.run_in_database(&*databases, name, parsed).await)
     }
 

@@ -7,8 +7,10 @@ use sqlparser::ast;
 use super::Session;
 use super::parameters::is_user_defined;
 use super::prepared::{Compiled, Prepared};
+use super::statement::interrupted;
 use super::streams::{Execution, RowStream};
 use crate::answer::{Column, CommandTag, Notice};
+use crate::cancel::interruptible;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
@@ -248,7 +250,7 @@ impl Session {
             None => self.cached_catalog(),
         };
         let context = self.surroundings().context(&catalog, self.now());
-        let plan = match compiled.plan(&catalog, &context, &pasts) {
+        let plan = match self.interruptibly(|| compiled.plan(&catalog, &context, &pasts)).await? {
             Ok(plan) => plan,
             Err(error) => {
                 // It may be the cached catalog that is wrong.
@@ -257,7 +259,7 @@ impl Session {
                     return Err(error);
                 }
                 let context = self.surroundings().context(&current, self.now());
-                compiled.plan(&current, &context, &pasts)?
+                self.interruptibly(|| compiled.plan(&current, &context, &pasts)).await??
             }
         };
         Ok(Prepared {
@@ -265,6 +267,12 @@ impl Session {
             columns: plan.columns.clone(),
             compiled: Some(Arc::new(compiled.settled(&plan))),
         })
+    }
+
+    /// Runs a step outside any statement, subject to cancel requests and `statement_timeout`.
+    async fn interruptibly<T>(&mut self, step: impl FnOnce() -> T) -> Result<T, Error> {
+        let (mut deadline, work) = (self.deadline(), std::pin::pin!(async { step() }));
+        interruptible(&self.cancel, deadline.as_mut(), None, work).await.map_err(interrupted)
     }
 
     /// The true catalog: of the open transaction, or of a moment within this call.

@@ -31,11 +31,21 @@ impl Default for Semantics {
 
 impl Semantics {
     /// All corrections apply.
-    pub const CURRENT: Semantics = Semantics(3);
+    pub const CURRENT: Semantics = Semantics(4);
 
     /// The newest semantics that all binaries of a grid at this feature level implement.
     pub fn of_level(level: u32) -> Semantics {
         Semantics(level).clamp(Semantics::default(), Semantics::CURRENT)
+    }
+
+    /// The newest semantics that lack the correction.
+    pub fn before(correction: Correction) -> Semantics {
+        Semantics::of_level(correction.level() - 1)
+    }
+
+    /// The lowest feature level whose binaries all implement these semantics.
+    pub fn level(self) -> u32 {
+        self.0
     }
 
     /// Whether the correction is part of these semantics.
@@ -56,13 +66,16 @@ impl Semantics {
     }
 
     /// Runs `evaluate` with today's semantics, and again with these if only they may accept its regular expression.
-    /// Refusing a stored pattern that its release accepted would stop all writes to the table.
+    /// One pattern that PostgreSQL rejects shows that all patterns of a level 2 expression are in Rust's syntax.
     ///
     /// # Errors
     /// The error that `evaluate` returns.
     pub fn or_on_invalid_regex<T>(self, evaluate: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
-        evaluate().or_else(|error| match error.code {
-            SqlState::INVALID_REGULAR_EXPRESSION if self < Semantics::CURRENT => self.apply(&evaluate),
+        if self.includes(Correction::RegularExpressions) {
+            return evaluate();
+        }
+        Semantics::before(Correction::RustPatterns).apply(&evaluate).or_else(|error| match error.code {
+            SqlState::INVALID_REGULAR_EXPRESSION => self.apply(&evaluate),
             _ => Err(error),
         })
     }
@@ -90,6 +103,10 @@ pub enum Correction {
     RegularExpressions,
     /// `"char"` read an octal escape such as `\101` as a backslash.
     CharEscapes,
+    /// `substr` took an untyped start for a pattern, as only `substring` should. The binder applies this correction.
+    SubstrPositions,
+    /// Level 3 refused the patterns that only the `regex` crate accepts.
+    RustPatterns,
 }
 
 impl Correction {
@@ -99,6 +116,7 @@ impl Correction {
             Self::NumericRange => 3,
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
             Self::RegularExpressions | Self::CharEscapes => 3,
+            Self::SubstrPositions | Self::RustPatterns => 4,
         }
     }
 
@@ -117,6 +135,8 @@ impl Correction {
             Self::TypeNames => "casts between regtype and text",
             Self::Formatting => "to_char, to_date, to_timestamp, make_timestamptz or json_build_object",
             Self::RegularExpressions => "regular expressions",
+            Self::SubstrPositions => "substr with a quoted start position",
+            Self::RustPatterns => "regular expressions in Rust's syntax",
             Self::CharEscapes => "casts from text to \"char\"",
         }
     }

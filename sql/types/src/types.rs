@@ -318,13 +318,21 @@ impl Type {
     /// # Errors
     /// 42704 for an unknown name, 22023 for a modifier out of bounds, 42601 for one that the type does not take.
     pub fn from_name(name: &str, modifiers: &[i64]) -> Result<Type, Error> {
+        let element = name.trim_end_matches("[]");
+        let bare = element.strip_prefix("pg_catalog.").unwrap_or(element);
+        let array = bare.starts_with('_').then(|| Type::from_scalar_name(bare.trim_start_matches('_'), modifiers));
+        if let Some(Ok(ty)) = array {
+            return Ok(ty.array());
+        }
+        if element.len() < name.len() {
+            Type::from_scalar_name(bare, modifiers).map(Type::array)
+        } else {
+            Type::from_scalar_name(name, modifiers)
+        }
+    }
+
+    fn from_scalar_name(name: &str, modifiers: &[i64]) -> Result<Type, Error> {
         let bare = name.strip_prefix("pg_catalog.").unwrap_or(name);
-        if let Some(element) = bare.strip_suffix("[]") {
-            return Ok(Type::Array(Box::new(Type::from_name(element, modifiers)?)));
-        }
-        if let Some(element) = bare.strip_prefix('_').and_then(|element| Type::from_name(element, modifiers).ok()) {
-            return Ok(Type::Array(Box::new(element)));
-        }
         if bare == "float" && !modifiers.is_empty() {
             return match modifiers {
                 [1..=24] => Ok(Type::Float4),

@@ -8,9 +8,13 @@
 //! Queries over stored tables are asked a second time here so that the engine does with their rows what the compiled plans did: that too gives
 //! the same answers.
 //!
+//! Queries and row changes outside blocks also run once for each of their constants, with an untyped parameter in its
+//! place. Those runs are rolled back.
+//!
 //! Random queries are compared besides. `QUORATE_FIRST` and `QUORATE_RUNS` set which seeds are asked, `QUORATE_SEED` one alone.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::postgres::Postgres;
@@ -57,6 +61,64 @@ async fn ask(session: &mut Session, statement: &str) -> Answer {
     }
 }
 
+/// The strings and numbers of a statement.
+fn constants(statement: &str) -> Vec<Range<usize>> {
+    let (mut found, mut start) = (Vec::new(), 0);
+    while let Some(first) = statement[start..].chars().next() {
+        let mut is_quoted = false;
+        let length = statement[start..].find(|c: char| {
+            is_quoted ^= c == '\'';
+            !(is_quoted || c.is_alphanumeric() || "'_.$".contains(c))
+        });
+        let end = length.map_or(statement.len(), |length| start + length.max(first.len_utf8()));
+        if first == '\'' || first.is_ascii_digit() {
+            found.push(start..end);
+        }
+        start = end;
+    }
+    found
+}
+
+/// Whether a parameter can replace the constant that follows this text. It would leave the order open in place of a
+/// column number, and cannot select an arbiter index.
+fn allows_parameter(before: &str) -> bool {
+    let before = before.to_uppercase();
+    let after = |words: &str| before.rsplit_once(words).map(|(_, rest)| rest);
+    !after("ORDER BY ").is_some_and(|keys| keys.is_empty() || (keys.ends_with(", ") && !keys.contains('(')))
+        && after("ON CONFLICT").is_none_or(|clause| clause.contains(" DO "))
+}
+
+/// The sorted rows or the SQLSTATE of a statement with one parameter. Fails if it cannot be prepared.
+async fn ask_with(session: &mut Session, statement: &str, literal: &str) -> Result<Answer, Failure> {
+    session.batch(&format!("PREPARE variant AS {statement}")).await?;
+    let answer = match session.rows(&format!("BEGIN; EXECUTE variant({literal})")).await {
+        Ok(mut rows) => {
+            rows.sort();
+            Answer::Rows(Vec::new(), rows)
+        }
+        Err(failure) => Answer::Refused(failure.code().unwrap_or_default().to_owned()),
+    };
+    session.batch("ROLLBACK; DEALLOCATE variant").await.unwrap();
+    Ok(answer)
+}
+
+/// Replaces each constant by a parameter where PostgreSQL accepts one. Returns the number of comparisons.
+async fn compare_parameters(ours: &mut Session, theirs: &mut Session, statement: &str, report: &mut String) -> usize {
+    let mut compared = 0;
+    for at in constants(statement).into_iter().filter(|at| allows_parameter(&statement[..at.start])) {
+        let (variant, constant) = (format!("{}$1{}", &statement[..at.start], &statement[at.end..]), &statement[at]);
+        let literal = if constant.starts_with('\'') { constant.to_owned() } else { format!("'{constant}'") };
+        let Ok(there) = ask_with(theirs, &variant, &literal).await else { continue };
+        let here = ask_with(ours, &variant, &literal).await;
+        let here = here.unwrap_or_else(|failure| Answer::Refused(failure.code().unwrap_or_default().to_owned()));
+        compared += 1;
+        if here != there {
+            writeln!(report, "{variant} with {literal}\n  here:       {here:?}\n  PostgreSQL: {there:?}").unwrap();
+        }
+    }
+    compared
+}
+
 fn without_placement(statement: &str) -> String {
     statement.split(" DISTRIBUTE BY ").next().unwrap_or_default().replace("CREATE GLOBAL ", "CREATE ")
 }
@@ -92,23 +154,26 @@ fn by_the_engine(statement: &str) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn answers_are_those_of_postgresql() {
-    let twice = compare_scripts("differential", Options::default()).await;
+    let twice = compare_scripts("differential", Options::default(), true).await;
     assert!(twice > 150, "{twice} queries were asked in both ways");
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn schemas_work_as_in_postgresql_over_several_replica_sets() {
-    compare_scripts("differential/schemas", Options::default()).await;
+    compare_scripts("differential/schemas", Options::default(), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn schemas_work_as_in_postgresql_in_one_replica_set() {
-    compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }).await;
+    compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }, true).await;
 }
 
 /// Runs the scripts of a directory on both. How many queries were asked of the engine too.
-async fn compare_scripts(directory: &str, options: Options) -> usize {
+async fn compare_scripts(directory: &str, options: Options, uses_parameters: bool) -> usize {
     let mut scripts: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -120,6 +185,7 @@ async fn compare_scripts(directory: &str, options: Options) -> usize {
     let postgres = Postgres::start().await;
     let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
     let (mut report, mut compared, mut twice) = (String::new(), 0, 0);
+    let (mut with_parameters, mut is_in_block) = (0, false);
     for script in scripts {
         let (mut reason, mut shape) = (None, false);
         let in_blocks = script.ends_with("savepoints.sql");
@@ -132,6 +198,13 @@ async fn compare_scripts(directory: &str, options: Options) -> usize {
                 continue;
             }
             let line = &*line.replace('⏎', "\n");
+            let starts_with = |words: &[&str]| words.iter().any(|word| line.to_uppercase().starts_with(word));
+            is_in_block = starts_with(&["BEGIN", "START", "ROLLBACK TO"])
+                || (is_in_block && !starts_with(&["COMMIT", "ROLLBACK", "END"]));
+            let can_be_prepared = starts_with(&["SELECT", "WITH", "VALUES", "(", "INSERT", "UPDATE", "DELETE"]);
+            if uses_parameters && can_be_prepared && !(in_blocks || is_in_block || shape || reason.is_some()) {
+                with_parameters += compare_parameters(&mut ours, &mut theirs, line, &mut report).await;
+            }
             let (here, there) = (ask(&mut ours, line).await, ask(&mut theirs, &without_placement(line)).await);
             compared += 1;
             let place = format!("{}:{number}", script.file_name().unwrap().to_string_lossy());
@@ -155,6 +228,7 @@ async fn compare_scripts(directory: &str, options: Options) -> usize {
         }
     }
     assert!(report.is_empty(), "of {compared} statements:\n{report}");
+    assert!(!uses_parameters || with_parameters > 300, "{with_parameters} statements were compared with a parameter");
     grid.finish().await;
     twice
 }
@@ -190,6 +264,7 @@ fn without_scale(answer: Answer) -> Answer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn random_queries_are_answered_as_by_postgresql() {
     let grid = Grid::start().await;
     let postgres = Postgres::start().await;

@@ -165,6 +165,18 @@ impl Reopened {
         Gateways { ports: vec![self.instance.sql_port], database: DATABASE.to_owned() }
     }
 
+    /// The previous release could not use this table of a newer backup, and the grid may still go back to it.
+    async fn assert_restore_refused(&self, table: &str, level: u32) {
+        let newer = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+        newer.session(1).batch(table).await.unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let location = folder.path().display().to_string();
+        newer.admin().must(&format!("dbBackup demo -to {location}")).await;
+        let refused = self.admin.run(&["dbRestore", "demo", "-from", &location, "-as", "newer"]).await;
+        assert!(refused.code == 1 && refused.err.contains(&format!("needs feature level {level}")), "{refused:?}");
+        newer.finish().await;
+    }
+
     async fn assert_below_level_3(&mut self) {
         for statement in ["CREATE SCHEMA moved", "COMMENT ON TABLE typed IS 'x'", "ALTER SCHEMA public RENAME TO moved"]
         {
@@ -218,17 +230,7 @@ async fn a_data_directory_of_format_2_opens() {
     write_format_1(&mut reopened.session).await;
     write_format_2(&mut reopened.session).await;
     assert_eq!(reopened.level("gridUpgrade").await, 2);
-
-    // The previous release could not read the tables of a backup of format 3, and this grid may still go back to it.
-    let newer = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
-    newer.session(1).batch("CREATE TABLE checked (a int CHECK (a > 0))").await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let location = folder.path().display().to_string();
-    newer.admin().must(&format!("dbBackup demo -to {location}")).await;
-    let refused = reopened.admin.run(&["dbRestore", "demo", "-from", &location, "-as", "newer"]).await;
-    assert!(refused.code == 1 && refused.err.contains("needs feature level 3"), "{refused:?}");
-    newer.finish().await;
-
+    reopened.assert_restore_refused("CREATE TABLE documents (doc jsonb)", 3).await;
     reopened.assert_below_level_3().await;
     reopened.finalize().await;
 }
@@ -242,6 +244,7 @@ async fn a_data_directory_of_format_3_opens() {
     write_format_3(&mut reopened.session).await;
     assert_eq!(reopened.level("gridUpgrade").await, 3);
     assert_eq!(reopened.session.number("SELECT count(*) FROM quorate_outdated_objects").await.unwrap(), 0);
+    reopened.assert_restore_refused("CREATE TABLE t (s text); CREATE INDEX ON t (substr(s, '2'))", 4).await;
     reopened.finalize().await;
 }
 

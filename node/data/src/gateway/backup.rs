@@ -255,9 +255,11 @@ impl Destination for RestoreDestination<'_> {
     }
 
     /// Instances of the previous release may still run here, and one row that they cannot decode fails the catalog.
+    /// They would also maintain an index of a newer level with their old results.
     fn check_catalog(&self, catalog: &[Record]) -> Result<(), Error> {
         let descriptors = catalog.iter().filter(|record| record.key != VersionRow::key());
-        let needed = descriptors.filter_map(|record| record.value.as_deref()).map(Description::feature_level_of).max();
+        let needed =
+            descriptors.filter_map(|record| record.value.as_deref()).map(Description::feature_level_to_use).max();
         match (needed, self.inner.feature_level()) {
             (Some(needed), level) if needed > level => Err(Error::FeatureLevel { needed, level }),
             _ => Ok(()),

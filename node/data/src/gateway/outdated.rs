@@ -16,8 +16,9 @@ use crate::database::state::DatabaseState;
 pub(crate) struct OutdatedObjects {
     /// The grid's semantics and the catalog's version at the last complete review.
     reviewed: Option<(Semantics, u64)>,
-    /// Objects that were logged. An index among them failed to rebuild, and is not tried again before a restart.
-    reported: Vec<OutdatedObject>,
+    /// Objects that were logged, with the grid's semantics then. An index among them failed to rebuild, and is not
+    /// tried again before a restart or the next level.
+    reported: Vec<(Semantics, OutdatedObject)>,
 }
 
 fn state_of(database: &DatabaseState) -> (Semantics, u64) {
@@ -25,10 +26,10 @@ fn state_of(database: &DatabaseState) -> (Semantics, u64) {
 }
 
 impl OutdatedObjects {
-    /// Whether the upgrade is finalized, and it or the catalog is newer than the last review.
+    /// Whether the grid's level has corrections, and it or the catalog is newer than the last review.
     pub(crate) fn is_due(&self, database: &DatabaseState) -> bool {
         let state = state_of(database);
-        state.0 == Semantics::CURRENT && self.reviewed != Some(state)
+        state.0 > Semantics::default() && self.reviewed != Some(state)
     }
 
     /// Rebuilds and reports, if that is due. Errors: those of transactions, after which it is still due.
@@ -38,7 +39,7 @@ impl OutdatedObjects {
         }
         let state = state_of(database);
         for object in session.outdated_objects() {
-            if self.reported.contains(&object) {
+            if !state.0.includes(object.correction) || self.reported.contains(&(state.0, object.clone())) {
                 continue;
             }
             let (table, name, correction) = (&object.table, &object.name, object.correction.description());
@@ -51,7 +52,7 @@ impl OutdatedObjects {
                     correction,
                     "a {kind} uses an operation whose result this version corrects. {advice}"
                 );
-                self.reported.push(object);
+                self.reported.push((state.0, object));
                 continue;
             };
             let Some(build) = session.begin_rebuild(index).await? else { continue };
@@ -73,7 +74,7 @@ impl OutdatedObjects {
                         "an outdated index cannot be rebuilt, and queries do not use it. REINDEX INDEX shows the \
                          cause: correct the rows, then run it again"
                     );
-                    self.reported.push(object);
+                    self.reported.push((state.0, object));
                 }
             }
         }

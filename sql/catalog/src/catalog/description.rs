@@ -12,6 +12,7 @@ use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{DatabaseAcl, Extension, Routine, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids};
+use crate::corrections::Semantics;
 use crate::error::Error;
 use positional::{take, write};
 
@@ -169,6 +170,17 @@ impl Description {
             Some(&(CONSTRAINED_TABLE | SEQUENCE | STATISTICS | ACL)) => 2,
             _ => 3,
         }
+    }
+
+    /// The lowest feature level at which every binary can decode a stored row, and computes the same index entries,
+    /// checks and generated columns from it.
+    pub fn feature_level_to_use(row: &[u8]) -> u32 {
+        let to_decode = Description::feature_level_of(row);
+        let Ok(Description::Table(table)) = Description::decode(row) else { return to_decode };
+        let of_indexes = table.stored_indexes().map(|index| index.semantics);
+        let of_checks = table.checks.iter().map(|check| check.semantics);
+        let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));
+        all.filter(|semantics| *semantics != Semantics::default()).map(Semantics::level).fold(to_decode, u32::max)
     }
 
     /// The stored form in a grid at this feature level. It never loses content, so it may need a higher level.

@@ -22,6 +22,9 @@ pub struct PinnedNames {
     pub routines: Vec<PinnedName>,
     #[prost(message, repeated, tag = "5")]
     pub literals: Vec<PinnedLiteral>,
+    /// `inet_client_addr` and `inet_server_addr` return `inet` in the text, not `text`. From feature level 4.
+    #[prost(bool, tag = "6")]
+    pub has_inet_addresses: bool,
 }
 
 /// A name as it was written, and the object that it meant.

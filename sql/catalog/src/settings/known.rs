@@ -149,6 +149,12 @@ pub(super) static KNOWN: &[Known] = &[
         Kind::Word(&["auto", "rows", "batches"]),
         "The executor for queries over several relations. auto chooses by estimated memory use.",
     ),
+    known(
+        "quorate.regex_syntax",
+        "postgresql",
+        Kind::Word(&["postgresql", "rust"]),
+        "The syntax of regular expressions in statements. Stored definitions ignore it.",
+    ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),
     known(

@@ -117,6 +117,7 @@ pub(super) fn array_to_string(context: Context<'_>, a: &[Value]) -> Result<Value
     let null = a.get(2).filter(|null| !null.is_null()).map(text).transpose()?;
     let nulls = a[0].as_array()?.values().iter().filter(|value| value.is_null()).count();
     bounded(a[0].memory().saturating_add(nulls.saturating_mul(null.map_or(0, str::len))))?;
+    a[0].admit_text()?;
     let parts: Vec<String> = a[0]
         .as_array()?
         .values()

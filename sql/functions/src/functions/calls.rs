@@ -66,7 +66,8 @@ pub fn resolve_call(
         _ => return Err(Error::internal(format!("{name} is not a function"))),
     };
     // Level 2 has no defaults, and resolves variadic calls only by their single arguments.
-    let feature_level = if spreads_array || !call.names.is_empty() { 3 } else { procedure.feature_level };
+    let feature_level =
+        if spreads_array || !call.names.is_empty() { procedure.feature_level.max(3) } else { procedure.feature_level };
     let function = FunctionSig {
         volatility: procedure.volatility(),
         strict: procedure.is_strict(),

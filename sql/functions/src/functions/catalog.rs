@@ -33,6 +33,28 @@ pub(super) fn empty(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::text(""))
 }
 
+/// `pg_stat_get_numscans(oid)`: NULL for an index, because scans are counted by table.
+pub(super) fn scans(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    if context.catalog().is_some_and(|catalog| catalog.index(oid(&a[0])).is_some()) {
+        return Ok(Value::Null);
+    }
+    Ok(Value::Int64(context.table_scans(oid(&a[0]))?.try_into().unwrap_or(i64::MAX)))
+}
+
+/// Whether a name or OID is among the `known` objects of a kind. An unknown name is an error, 42704.
+pub(super) fn is_among(kind: &str, known: &[(u32, &str)], object: &Value) -> Result<bool> {
+    match object.as_str() {
+        Some(name) if known.iter().any(|(_, own)| *own == name) => Ok(true),
+        Some(name) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("{kind} \"{name}\" does not exist"))),
+        None => Ok(known.iter().any(|(own, _)| *own == oid(object))),
+    }
+}
+
+/// As [`is_among`], for the only tablespace.
+pub(super) fn is_tablespace(object: &Value) -> Result<bool> {
+    is_among("tablespace", &[(crate::catalog::oids::TABLESPACE, "pg_default")], object)
+}
+
 /// `pg_get_userbyid(oid)`
 pub(super) fn user_by_id(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let oid = oid(&a[0]);

@@ -1,6 +1,6 @@
 //! The lists of all declarations, by the feature level that introduced them.
 //!
-//! Binaries of level 2 lack everything in [`LEVEL_3`]. Until an upgrade is finalized, an expression that uses one of
+//! A binary lacks the declarations of higher levels. Until an upgrade is finalized, an expression that uses one of
 //! those is neither pushed down nor stored in the catalog.
 
 mod arrays;
@@ -11,7 +11,13 @@ mod system;
 
 use super::registry::definition::Definition;
 
-pub(super) const LEVEL_2: &[&[Definition]] = &[
+/// Every declaration, with its feature level.
+pub(super) fn all() -> impl Iterator<Item = (u32, &'static Definition)> {
+    let levels = [(2, LEVEL_2), (3, LEVEL_3), (4, LEVEL_4)].into_iter();
+    levels.flat_map(|(level, lists)| lists.iter().copied().flatten().map(move |definition| (level, definition)))
+}
+
+const LEVEL_2: &[&[Definition]] = &[
     super::operators::COMPARISONS,
     math::LEVEL_2,
     strings::LEVEL_2,
@@ -21,7 +27,7 @@ pub(super) const LEVEL_2: &[&[Definition]] = &[
     super::aggregate::LEVEL_2,
 ];
 
-pub(super) const LEVEL_3: &[&[Definition]] = &[
+const LEVEL_3: &[&[Definition]] = &[
     math::LEVEL_3,
     strings::LEVEL_3,
     dates::LEVEL_3,
@@ -45,3 +51,5 @@ pub(super) const LEVEL_3: &[&[Definition]] = &[
     super::timetz::DEFINITIONS,
     super::trigram::DEFINITIONS,
 ];
+
+const LEVEL_4: &[&[Definition]] = &[system::LEVEL_4];

@@ -13,13 +13,12 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     function("pg_describe_object(oid, oid, int4) -> text", describe_object).reads_catalog(),
     typed("pg_options_to_table(options_array text[]) -> setof (option_name text, option_value text)", options),
     function("getdatabaseencoding() -> name", |_, _| Ok(Value::text("UTF8"))).stable(),
-    // All objects of these kinds are built in.
-    function("pg_opfamily_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_conversion_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_ts_config_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_ts_dict_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_ts_parser_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_ts_template_is_visible(oid) -> bool", system::always_true).stable(),
+    function("pg_opfamily_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_opfamily", a)).stable(),
+    function("pg_conversion_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_conversion", a)).stable(),
+    function("pg_ts_config_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_config", a)).stable(),
+    function("pg_ts_dict_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_dict", a)).stable(),
+    function("pg_ts_parser_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_parser", a)).stable(),
+    function("pg_ts_template_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_ts_template", a)).stable(),
 ];
 
 /// `pg_options_to_table(options)`: splits each `name=value`.

@@ -192,6 +192,7 @@ fn from_arrays(keys: &Value, values: &Value) -> Result<Value> {
 }
 
 fn from_record(context: &dyn EvalContext, a: &[Value]) -> Result<Value> {
+    a[0].admit_text()?;
     let record = a[0].as_record()?;
     let pairs = record.fields().iter().zip(record.values()).map(|(field, value)| {
         (Arc::from(&*field.name), (!value.is_null()).then(|| to_text(value, context.format()).into()))

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use super::definitions::{LEVEL_2, LEVEL_3};
+use super::definitions;
 use super::registry::definition::Implementation;
 use super::{Declared, Procedure, overloads};
 use crate::catalog::{Catalog, Extension, oids};
@@ -67,7 +67,7 @@ impl ListedOperator {
 /// All operators, those of extensions included, in the order of their symbols and operand types.
 pub fn listed_operators() -> &'static [ListedOperator] {
     static ALL: LazyLock<Vec<ListedOperator>> = LazyLock::new(|| {
-        let declared = [LEVEL_2, LEVEL_3].into_iter().flatten().copied().flatten();
+        let declared = definitions::all().map(|(_, definition)| definition);
         let operators =
             declared.filter(|it| matches!(it.implementation, Implementation::Operator(_) | Implementation::Prefix(_)));
         let symbols = BTreeSet::from_iter(operators.filter_map(|it| Some(it.signature.split_once('(')?.0)));

@@ -1,5 +1,7 @@
 //! Functions that describe partitioned tables and their indexes.
 
+use quorate_sql_types::corrections::{Correction, Semantics};
+
 use super::FunctionSig;
 use super::catalog::oid;
 use crate::catalog::Catalog;
@@ -67,7 +69,13 @@ pub(super) fn tree(context: &dyn EvalContext, function: &FunctionSig, a: &[Value
 /// `pg_get_partkeydef(table)`
 pub(super) fn key_definition(context: &dyn EvalContext, a: &[Value]) -> Result<Value> {
     let table = context.catalog().and_then(|catalog| catalog.table_by_id(oid(&a[0])));
-    Ok(table.and_then(|table| table.partition_key_text(&|text| context.deparse(table, text, None, false))).into())
+    // The semantics with which partition keys are bound.
+    let semantics = Semantics::before(Correction::SubstrPositions);
+    Ok(table
+        .and_then(|table| {
+            table.partition_key_text(&|text| semantics.apply(|| context.deparse(table, text, None, false)))
+        })
+        .into())
 }
 
 /// `pg_get_partition_constraintdef(table)`

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::catalog::oid;
-use crate::catalog::{Acl, Catalog, Rights, no_schema, system_table_acl};
+use super::catalog::{is_among, is_tablespace, oid};
+use crate::catalog::{Acl, Catalog, Rights, no_schema, oids, system_table_acl};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::undefined_relation;
+use crate::parse::ddl::Language;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::value::Value;
 
@@ -39,10 +40,21 @@ fn has(
     list: &Value,
     counts: impl Fn(usize) -> bool,
 ) -> Result<Option<bool>, Error> {
+    has_among(rights, acl, kind.privileges(), list, counts)
+}
+
+/// As [`has`], for an object that can have the `valid` privileges.
+fn has_among(
+    rights: &Rights,
+    acl: &Acl,
+    valid: Privileges,
+    list: &Value,
+    counts: impl Fn(usize) -> bool,
+) -> Result<Option<bool>, Error> {
     let mut has_any = false;
     for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_uppercase()) {
         let to_grant = word.strip_suffix(" WITH GRANT OPTION");
-        let privilege = Privileges::named(to_grant.unwrap_or(&word)).filter(|named| kind.privileges().has_any(*named));
+        let privilege = Privileges::named(to_grant.unwrap_or(&word)).filter(|named| valid.has_any(*named));
         let unknown =
             || Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{word}\""));
         let privilege = privilege.ok_or_else(unknown)?;
@@ -133,6 +145,22 @@ pub(super) fn on_type(context: Context<'_>, a: &[Value]) -> Result<Value, Error>
         let definition = catalog.type_by_oid(oid).and_then(|found| found.definition());
         let of_others = Acl::for_all(Privileges::USAGE);
         has(rights, definition.map_or(&of_others, |it| &it.shape.acl), ObjectKind::Type, list, |_| false)
+    })
+}
+
+pub(super) fn on_language(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, _, [language, list]| {
+        let known = [(oids::INTERNAL, "internal"), (Language::Sql.oid(), "sql"), (Language::Plpgsql.oid(), "plpgsql")];
+        let exists = is_among("language", &known, language)?;
+        Ok(has_among(rights, &Acl::for_all(Privileges::USAGE), Privileges::USAGE, list, |_| false)?.filter(|_| exists))
+    })
+}
+
+/// As in PostgreSQL, only superusers have CREATE on the default tablespace, and nobody needs it.
+pub(super) fn on_tablespace(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
+    ask(context, a, |rights, _, [tablespace, list]| {
+        let exists = is_tablespace(tablespace)?;
+        Ok(has_among(rights, &Acl::default(), Privileges::CREATE, list, |_| false)?.filter(|_| exists))
     })
 }
 

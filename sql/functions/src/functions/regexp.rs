@@ -4,13 +4,15 @@
 //! A pattern goes through [`options`] and [`syntax`] to a [`tree`], and from there to an [`nfa`]. [`dfa`] runs pieces
 //! of that over a text, and `search` combines the runs. Without back references, one search takes time linear in the
 //! text; dividing a match among repeated groups takes polynomial time.
+//!
+//! A pattern that PostgreSQL rejects, or that has a prefix which asks for it, is read in [`rust`] syntax.
 
 mod characters;
 mod dfa;
 mod engine;
 mod nfa;
 mod options;
-mod released;
+mod rust;
 mod search;
 mod syntax;
 mod tree;
@@ -23,8 +25,10 @@ use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
 use crate::databases::Ctype;
 use crate::error::{Error, SqlState};
+use crate::extended::citext::Citext;
 use crate::functions::pattern::similar_to_regex;
 use crate::functions::strings::{self, PARTS_MAX, bounded, count, int, text, too_long};
+use crate::functions::{Body, FunctionSig};
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -42,15 +46,46 @@ pub(super) fn is_match(ctype: Ctype, text: &str, pattern: &str, flags: &str) -> 
     with_matcher(ctype, text, pattern, flags, |matcher| matcher.is_match())
 }
 
+/// As [`is_match`], in PostgreSQL's syntax only.
+pub(super) fn is_postgres_match(ctype: Ctype, text: &str, pattern: &str, flags: &str) -> Result<bool> {
+    with_matcher(ctype, text, pattern, flags, |matcher| {
+        if matcher.is_rust() {
+            engine::compile(ctype, pattern, flags)?;
+        }
+        matcher.is_match()
+    })
+}
+
+/// Whether a pattern is valid in PostgreSQL's syntax.
+pub fn is_postgres_regex(pattern: &str, flags: &str) -> bool {
+    engine::compile(Ctype::Unicode, pattern, flags).is_ok()
+}
+
+/// The function of a pattern and its flags that selects Rust's syntax for it. `ty` may be an array of patterns.
+pub fn rust_regex(ty: Type) -> FunctionSig {
+    fn prefixed(value: &Value) -> Result<Value> {
+        let prefix = |pattern: &str| [rust::PREFIX, pattern.strip_prefix(rust::PREFIX).unwrap_or(pattern)].concat();
+        value.admit_copy()?;
+        Ok(match value {
+            Value::Null => Value::Null,
+            Value::Array(patterns) => patterns.map(patterns.element_type().clone(), prefixed)?.into(),
+            Value::Datum(_) => Value::of(Citext(prefix(&value.datum::<Citext>()?.0).into())),
+            _ => Value::text(prefix(text(value)?)),
+        })
+    }
+    let body = Body::Code(|_, a| if text(&a[1])?.contains('q') { Ok(a[0].clone()) } else { prefixed(&a[0]) });
+    FunctionSig { feature_level: 4, ..FunctionSig::new("rust_regex", vec![ty.clone(), Type::Text], ty, body) }
+}
+
 /// Whether a case-sensitive pattern is known to give the results that it gave at feature level 2, for all texts.
 /// Unless `uses_positions`, the result is only whether it matches.
 pub fn regex_is_unchanged(pattern: &str, uses_positions: bool) -> bool {
     // The common syntax has no classes, so the locale makes no difference.
     let ctype = Ctype::Unicode;
-    released::has_common_syntax(pattern)
-        && (!uses_positions || released::has_unique_matches(pattern))
+    rust::has_common_syntax(pattern)
+        && (!uses_positions || rust::has_unique_matches(pattern))
         && engine::compile(ctype, pattern, "").is_ok()
-        && released::compile(ctype, pattern, "").is_ok()
+        && rust::compile(ctype, pattern, "").is_ok()
 }
 
 /// Searches for the pattern `a[1]` in the text `a[0]`.
@@ -192,8 +227,8 @@ fn replace(context: Context<'_>, a: &[Value], start: usize, nth: usize, flags: &
             && let Some(found) = matcher.next_match(wants_groups)?
         {
             number += 1;
-            // Level 2 skipped an empty match that directly followed another match.
-            if number < nth || (number > 1 && found.whole == (copied..copied) && is_released()) {
+            // The `regex` crate skips an empty match that directly follows another match.
+            if number < nth || (number > 1 && found.whole == (copied..copied) && matcher.is_rust()) {
                 continue;
             }
             out.push_str(&subject[copied..found.whole.start]);
@@ -216,7 +251,8 @@ fn replace(context: Context<'_>, a: &[Value], start: usize, nth: usize, flags: &
 }
 
 pub(super) fn regexp_match(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let flags = if is_released() { flags(a.get(2))? } else { flags_without_global("regexp_match", a.get(2))? };
+    let ignores_global = is_released() || text(&a[1])?.starts_with(rust::PREFIX);
+    let flags = if ignores_global { flags(a.get(2))? } else { flags_without_global("regexp_match", a.get(2))? };
     search(context, a, flags, |subject, matcher| {
         matcher.next_match(true)?.map_or(Ok(Value::Null), |found| found.to_array(subject))
     })

@@ -19,7 +19,7 @@ pub use user_routines::{Chosen, Overload, OverloadParameter, choose_routine, und
 use self::definition::Implementation;
 use self::overloads::{Candidate, choose};
 use super::cast::{CastContext, CastEval};
-use super::definitions::{LEVEL_2, LEVEL_3};
+use super::definitions;
 use crate::types::Type;
 
 struct Registry {
@@ -29,10 +29,7 @@ struct Registry {
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     let mut registry = Registry { by_name: HashMap::new(), casts: HashMap::new() };
-    let levels = [(2, LEVEL_2), (3, LEVEL_3)].into_iter();
-    for (level, definition) in
-        levels.flat_map(|(level, lists)| lists.iter().copied().flatten().map(move |d| (level, d)))
-    {
+    for (level, definition) in definitions::all() {
         let Some(procedure) = Procedure::parse(*definition, level) else {
             panic!("the signature of a built-in is malformed: {}", definition.signature);
         };
@@ -176,7 +173,7 @@ mod tests {
             let signature = procedure.definition.signature;
             assert_eq!(seen.insert(procedure.oid(), signature), None, "{signature}");
         }
-        let declared = [LEVEL_2, LEVEL_3].into_iter().flatten().map(|list| list.len()).sum::<usize>();
+        let declared = definitions::all().count();
         assert_eq!(seen.len() + REGISTRY.casts.len(), declared);
     }
 }

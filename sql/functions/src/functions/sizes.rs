@@ -4,7 +4,7 @@
 //! estimates is sampled during the call.
 
 use super::FunctionSig;
-use super::catalog::oid;
+use super::catalog::{is_tablespace, oid};
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -74,7 +74,16 @@ pub(super) fn total(context: Context<'_>, a: &[Value]) -> Result<Value> {
 /// `pg_database_size(name or OID)`: NULL for any database but the session's own.
 pub(super) fn database(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let is_own = a[0].as_str().map_or_else(|| oid(&a[0]) == context.database_oid(), |name| name == context.database());
-    let Some(catalog) = context.catalog().filter(|_| is_own) else { return Ok(Value::Null) };
+    if is_own { of_database(context) } else { Ok(Value::Null) }
+}
+
+/// `pg_tablespace_size(name or OID)`: the share of the session's database, since a session can sample no other.
+pub(super) fn tablespace(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    if is_tablespace(&a[0])? { of_database(context) } else { Ok(Value::Null) }
+}
+
+fn of_database(context: Context<'_>) -> Result<Value> {
+    let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
     let mut bytes = catalog.sequences().count() as i64 * PAGE_BYTES;
     for table in catalog.tables() {
         bytes = bytes.saturating_add(of_table(context, table)?.total());

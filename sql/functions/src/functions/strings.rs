@@ -341,6 +341,7 @@ pub(super) fn overlay(_: Context<'_>, a: &[Value]) -> Result<Value> {
 /// `concat(...)`: NULLs count as nothing.
 pub(super) fn concat_all(context: Context<'_>, a: &[Value]) -> Result<Value> {
     bounded(row_memory(a))?;
+    a.iter().try_for_each(Value::admit_text)?;
     Ok(Value::text(a.iter().map(|value| shown(context, value)).collect::<String>()))
 }
 
@@ -350,6 +351,7 @@ pub(super) fn concat_ws(context: Context<'_>, a: &[Value]) -> Result<Value> {
         return Ok(Value::Null);
     }
     bounded(row_memory(a) + a.len() * a[0].memory())?;
+    a.iter().try_for_each(Value::admit_text)?;
     let parts: Vec<String> =
         a[1..].iter().filter(|value| !value.is_null()).map(|value| shown(context, value)).collect();
     Ok(Value::text(parts.join(text(&a[0])?)))

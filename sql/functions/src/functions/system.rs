@@ -1,5 +1,8 @@
 //! Functions that tell about the session, the server and types.
 
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
@@ -44,6 +47,7 @@ pub(super) fn quote_ident_function(_: Context<'_>, a: &[Value]) -> Result<Value>
 }
 
 pub(super) fn quote_literal_function(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    a[0].admit_text()?;
     Ok(Value::text(quote_literal(&crate::format::to_text(&a[0], context.format()))))
 }
 
@@ -109,12 +113,16 @@ pub(super) fn to_regclass(context: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(context.relation_oid(a[0].as_str().unwrap_or(""))?.map_or(Value::Null, Value::Oid))
 }
 
-pub(super) fn inet_none(_: Context<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Null)
+/// `pg_opclass_is_visible(oid)` and the like, for a catalog whose objects are all built in: NULL for an unknown OID.
+pub(super) fn is_visible(context: Context<'_>, catalog: &str, a: &[Value]) -> Result<Value> {
+    Ok(context.has_system_row(catalog, super::catalog::oid(&a[0]))?.then_some(true).into())
 }
 
-pub(super) fn always_true(_: Context<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Bool(true))
+/// As [`is_visible`], for operators, which are too many to list for each call.
+pub(super) fn operator_is_visible(_: Context<'_>, a: &[Value]) -> Result<Value> {
+    static OIDS: LazyLock<HashSet<u32>> =
+        LazyLock::new(|| super::listed_operators().iter().map(super::ListedOperator::oid).collect());
+    Ok(OIDS.contains(&super::catalog::oid(&a[0])).then_some(true).into())
 }
 
 pub(super) fn always_false(_: Context<'_>, _: &[Value]) -> Result<Value> {

@@ -9,7 +9,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
 use crate::parse::qualified::without_database;
-use crate::parse::{parse_expression, type_references};
+use crate::parse::type_references;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -26,7 +26,7 @@ pub(super) fn type_oid(context: &dyn EvalContext, written: &str) -> Result<u32, 
         Err(error) => return Err(error),
     };
     // The text has the syntax of a type name, or `parse_type_name` has stopped at its schema.
-    let reference = parse_expression(&format!("NULL::{written}")).ok().as_ref().and_then(type_references::of_null_cast);
+    let reference = type_references::of_text(written);
     let (Some(catalog), Some(reference)) = (context.catalog(), reference) else { return Err(error) };
     let path = context.search_path()?;
     match catalog.resolve_type(&reference, |schema, name| catalog.find_type(&path, schema, name, &mut Vec::new())) {

@@ -216,3 +216,14 @@ async fn settings_come_from_the_startup_message_and_changes_are_reported() {
     assert_eq!(shown.get::<_, &str>(0), "12345ms");
     assert_eq!(server.gateway.connections()[0].application_name, "probe");
 }
+
+#[tokio::test]
+async fn a_session_knows_both_ends_of_its_connection() {
+    let server = Server::start().await;
+    let query = "SELECT inet_client_addr(), inet_server_addr(), inet_server_port(), inet_client_port() = client_port
+                 FROM pg_stat_activity WHERE pid = pg_backend_pid()";
+    let client = server.client().await;
+    let row = client.query_one(query, &[]).await.expect("runs");
+    let (address, port) = (server.address.ip(), i32::from(server.address.port()));
+    assert_eq!((row.get(0), row.get(1), row.get(2), row.get(3)), (address, address, port, true));
+}

@@ -15,6 +15,8 @@ use crate::format::{IntervalStyle, parse_interval, parse_interval_fields};
 use crate::types::IntervalFields;
 use crate::value::{Interval, TimeZone, USECS_PER_SEC};
 
+const ROW_CHANGES: [&str; 4] = ["INSERT", "UPDATE", "DELETE", "MERGE"];
+
 impl Reader<'_> {
     /// One statement, at whose beginning the reader stands; `tokens` is all of it if it begins with EXPLAIN or PREPARE.
     pub(super) fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
@@ -107,7 +109,7 @@ impl Reader<'_> {
                     depth -= 1;
                     let next = self.parser.token_at(at + 1);
                     if depth == 0 && next.token != Token::Comma && !is_word(next, "AS") {
-                        return ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| is_word(next, word));
+                        return ROW_CHANGES.iter().any(|word| is_word(next, word));
                     }
                 }
                 _ => {}
@@ -120,6 +122,9 @@ impl Reader<'_> {
         let with_token = self.parser.next_token().into();
         let recursive = self.word("RECURSIVE");
         let cte_tables = self.list(|reader| Ok(reader.parser.parse_cte()?))?;
+        if !ROW_CHANGES.iter().any(|word| self.sees(word)) {
+            return self.unexpected();
+        }
         let change = self.statement(&[])?;
         Ok(Statement::With(Box::new(ast::With { with_token, recursive, cte_tables }), Arc::new(change)))
     }
@@ -354,6 +359,10 @@ impl Reader<'_> {
 
     /// The statement that follows in the same text.
     pub(super) fn inner_statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
+        // Neither can contain the other, and reading on would recurse without a limit.
+        if self.sees("EXPLAIN") || self.sees("PREPARE") {
+            return self.unexpected();
+        }
         let start = self.parser.peek_token_ref().span.start;
         let rest =
             tokens.iter().position(|token| token.span.start == start).map_or(&tokens[tokens.len()..], |n| &tokens[n..]);

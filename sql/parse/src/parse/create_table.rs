@@ -144,7 +144,7 @@ impl Reader<'_> {
         let clause = if with_data { 2 * usize::from(ends_with(&["WITH", "DATA"])) } else { 3 };
         tokens.truncate(tokens.len() - clause);
         self.replace_tokens(tokens);
-        create.query = Some(TableQuery { query: self.parser.parse_query()?, column_names, with_data });
+        create.query = Some(TableQuery { query: self.parser.parse_query()?.into(), column_names, with_data });
         Ok(())
     }
 
@@ -164,7 +164,7 @@ impl Reader<'_> {
         };
         let mut create = CreateTable::new(persistence.qualify(TableName::new(&parts.into(), self.positions)?)?, false);
         create.is_unlogged = matches!(persistence, Persistence::Unlogged);
-        create.query = Some(TableQuery { query, column_names: Vec::new(), with_data: true });
+        create.query = Some(TableQuery { query: query.into(), column_names: Vec::new(), with_data: true });
         let change = Change::CreateTable(create);
         Ok(Statement::Ddl(Box::new(Ddl { tag: "SELECT INTO", concurrently: false, change })))
     }

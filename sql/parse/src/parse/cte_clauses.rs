@@ -11,6 +11,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::compat::keyword;
 use super::strings::text_of;
+use super::syntax::DeepCopy;
 use super::{fold, is_word, stored};
 use crate::keywords::quote_ident;
 
@@ -59,7 +60,7 @@ impl SearchAndCycle {
         for row in &values.rows {
             match (name(row.content.first()?)?.as_str(), &row.content[1..]) {
                 ("CYCLE", [mark, path, value, default, columns @ ..]) => {
-                    let (value, default) = (stored::text(value.clone()), stored::text(default.clone()));
+                    let (value, default) = (stored::text(value.deep_copy()), stored::text(default.deep_copy()));
                     let (mark, path) = (name(mark)?, name(path)?);
                     clauses.cycle = Some(Cycle { columns: names(columns), mark, value, default, path });
                 }

@@ -218,7 +218,7 @@ pub enum OnCommit {
 /// The query that defines and fills a new table.
 #[derive(Clone, Debug)]
 pub struct TableQuery {
-    pub query: Box<sqlparser::ast::Query>,
+    pub query: std::sync::Arc<sqlparser::ast::Query>,
     /// Replace the names of the query's first columns.
     pub column_names: Names,
     pub with_data: bool,

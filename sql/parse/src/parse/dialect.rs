@@ -14,11 +14,88 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::compat::keyword;
 use super::string_calls;
+use super::syntax::DeepCopy;
+use crate::keywords;
 
 /// Whether it is the postfix operator ISNULL, which the library would read as an alias.
 pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
     matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
+}
+
+/// Marks words as names where the library would take them for keywords without asking the dialect. `TOP 10` and
+/// `WITH ROLLUP` stay, to be refused by name.
+pub(super) fn unreserve_names(tokens: &mut [TokenWithSpan]) {
+    use Keyword as K;
+    let mut before = K::NoKeyword;
+    for at in 0..tokens.len() {
+        let next = tokens.get(at + 1).map_or(&Token::EOF, |next| &next.token);
+        let (own, after) = (keyword(&tokens[at]), tokens.get(at + 1).map(keyword));
+        let is_name = match own {
+            K::TOP => !matches!(next, Token::Number(..)),
+            K::CUBE | K::ROLLUP | K::UNNEST => before != K::WITH && *next != Token::LParen,
+            K::DIRECTORY | K::LOCAL => before == K::INTO && !matches!(after, Some(K::TEMP | K::TEMPORARY)),
+            K::RECURSIVE => after == Some(K::AS) || *next == Token::LParen,
+            K::REPLACE => before == K::UPDATE,
+            _ => false,
+        };
+        if is_name && let Token::Word(word) = &mut tokens[at].token {
+            word.keyword = K::NoKeyword;
+        }
+        before = own;
+    }
+}
+
+/// Whether PostgreSQL lets the word name a column or a table.
+fn is_name(token: &TokenWithSpan) -> bool {
+    matches!(&token.token, Token::Word(word) if keywords::can_name_a_table(&word.value))
+}
+
+/// Whether the token can follow an item of a select list, and cannot begin an operand.
+fn ends_select_item(token: &TokenWithSpan) -> bool {
+    use Keyword as K;
+    matches!(token.token, Token::Comma | Token::RParen | Token::EOF)
+        || matches!(
+            keyword(token),
+            K::FROM | K::INTO | K::WHERE | K::GROUP | K::HAVING | K::WINDOW | K::ON | K::RETURNING
+        )
+        || continues_query(keyword(token))
+}
+
+/// Whether an operator of another dialect, or the word OPERATOR, comes next as a column alias.
+fn sees_operator_as_alias(parser: &Parser) -> bool {
+    use Keyword as K;
+    let word = keyword(parser.peek_token_ref());
+    matches!(word, K::DIV | K::GLOB | K::MATCH | K::MEMBER | K::OPERATOR | K::REGEXP | K::RLIKE | K::XOR)
+        && ends_select_item(parser.peek_nth_token_ref(1))
+}
+
+/// Whether the SET that was just read begins the assignments of an UPDATE.
+fn begins_assignments(parser: &Parser) -> bool {
+    let is_boundary = |token: &&TokenWithSpan| {
+        token.token == Token::Comma
+            || matches!(keyword(token), Keyword::UPDATE | Keyword::FROM | Keyword::JOIN | Keyword::USING)
+    };
+    // The token directly before SET belongs to the table, whichever word it is.
+    let mut earlier = (0..parser.get_current_index().saturating_sub(1)).rev().map(|at| parser.token_at(at));
+    parser.peek_nth_token_ref(1).token == Token::Eq || earlier.find(is_boundary).map(keyword) == Some(Keyword::UPDATE)
+}
+
+/// A column named `trim` or `exists`. It is quoted, because release 0.3 could not read it in a stored expression.
+fn column_named_as_call(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    if !matches!(keyword(parser.peek_token_ref()), Keyword::TRIM | Keyword::EXISTS) || is_parenthesis(parser, 1) {
+        return None;
+    }
+    let quoted = |name: Ident| Ident::with_quote_and_span('"', name.span, name.value.to_ascii_lowercase());
+    Some(parser.parse_identifier().map(quoted).map(Expr::Identifier))
+}
+
+/// `NOT exists`, where `exists` is a column. The library expects a subquery.
+fn sees_negated_column(parser: &Parser) -> bool {
+    parser.peek_keyword(Keyword::NOT)
+        && keyword(parser.peek_nth_token_ref(1)) == Keyword::EXISTS
+        && !is_parenthesis(parser, 2)
 }
 
 /// `left OPERATOR(schema.op) ANY (…)`, and the same with ALL, which the library refuses.
@@ -46,7 +123,7 @@ fn quantified_operator(parser: &mut Parser, left: &Expr) -> Option<Result<Expr, 
     let right = if is_query { parser.parse_query().map(Expr::Subquery) } else { parser.parse_expr() };
     Some(right.and_then(|right| {
         parser.expect_token(&Token::RParen)?;
-        let (left, right) = (Box::new(left.clone()), Box::new(right));
+        let (left, right) = (Box::new(left.deep_copy()), Box::new(right));
         Ok(match quantifier {
             Keyword::ALL => Expr::AllOp { left, compare_op, right },
             _ => Expr::AnyOp { left, compare_op, right, is_some: quantifier == Keyword::SOME },
@@ -193,7 +270,7 @@ impl Dialect for QuorateDialect {
         false
     }
 
-    /// PostgreSQL 15 has no `0x1F`.
+    /// [`super::numbers`] has made them decimal.
     fn supports_non_decimal_integer_literals(&self) -> bool {
         false
     }
@@ -223,7 +300,10 @@ impl Dialect for QuorateDialect {
             Keyword::WINDOW => super::is_word(parser.peek_nth_token_ref(1), "AS"),
             _ => false,
         };
-        !begins_clause && self.postgresql.is_column_alias(keyword, parser)
+        // The library also reserves the clauses of other dialects. Of these, MINUS works as EXCEPT.
+        let is_label =
+            |parser: &Parser| ends_select_item(parser.peek_token_ref()) && is_name(parser.get_current_token());
+        !begins_clause && (self.postgresql.is_column_alias(keyword, parser) || is_label(parser))
     }
 
     fn is_identifier_generating_function_name(&self, name: &Ident, _: &[ObjectNamePart]) -> bool {
@@ -231,7 +311,10 @@ impl Dialect for QuorateDialect {
     }
 
     fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
-        self.postgresql.is_table_alias(keyword, parser)
+        match keyword {
+            Keyword::SET => !begins_assignments(parser),
+            _ => self.postgresql.is_table_alias(keyword, parser) || is_name(parser.get_current_token()),
+        }
     }
 
     fn supports_string_literal_column_alias(&self, explicit: bool) -> bool {
@@ -312,7 +395,7 @@ impl Dialect for QuorateDialect {
         if let Some(literal) = interval_with_precision(parser) {
             return Some(literal);
         }
-        if let Some(call) = string_calls::parse(parser) {
+        if let Some(call) = string_calls::parse(parser).or_else(|| column_named_as_call(parser)) {
             return Some(call);
         }
         // A column of this name, unless a literal follows.
@@ -329,6 +412,7 @@ impl Dialect for QuorateDialect {
             return Some(parser.parse_identifier().map(Expr::Identifier));
         }
         let (op, precedence) = match parser.peek_token_ref().token {
+            Token::Word(_) if sees_negated_column(parser) => (UnaryOperator::Not, Precedence::UnaryNot),
             Token::Minus => (UnaryOperator::Minus, Precedence::AtTz),
             Token::Plus => (UnaryOperator::Plus, Precedence::AtTz),
             Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
@@ -347,7 +431,7 @@ impl Dialect for QuorateDialect {
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
         if is_isnull(parser.peek_token_ref()) {
             parser.advance_token();
-            return Some(Ok(Expr::IsNull(Box::new(expr.clone()))));
+            return Some(Ok(Expr::IsNull(Box::new(expr.deep_copy()))));
         }
         if let Some(quantified) = quantified_operator(parser, expr) {
             return Some(quantified);
@@ -363,14 +447,14 @@ impl Dialect for QuorateDialect {
             let list = parser.parse_comma_separated(Parser::parse_expr);
             return Some(list.and_then(|list| {
                 parser.expect_token(&Token::RParen)?;
-                Ok(Expr::In { expr: Box::new(expr.clone()), target: InTarget::List(list), negated, global: false })
+                Ok(Expr::In { expr: Box::new(expr.deep_copy()), target: InTarget::List(list), negated, global: false })
             }));
         }
         None
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
-        if string_calls::sees_similar_clause(parser) {
+        if string_calls::sees_similar_clause(parser) || sees_operator_as_alias(parser) {
             return Some(Ok(self.prec_unknown()));
         }
         if is_isnull(parser.peek_token_ref()) {

@@ -2,6 +2,7 @@
 
 use sqlparser::ast::{self, SetExpr};
 
+use super::syntax::DeepCopy;
 use super::{Insert, Statement, parse, stored};
 use crate::error::{Error, SqlState};
 
@@ -22,14 +23,14 @@ pub fn has_modifying_cte(query: &ast::Query) -> bool {
 pub fn modifying_statement(query: &ast::Query, place: &str) -> Result<Statement, Error> {
     match &*query.body {
         SetExpr::Insert(ast::Statement::Insert(syntax)) => {
-            let mut insert = Insert { syntax: syntax.clone(), arbiter: None };
+            let mut insert = Insert { syntax: syntax.deep_copy(), arbiter: None };
             // The library has parsed the conflict target, which the planner needs as an index definition.
             if let Some(ast::OnInsert::OnConflict(conflict)) = &syntax.on
                 && let Some(ast::ConflictTarget::Columns { columns, predicate }) = &conflict.conflict_target
             {
                 let columns = columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
                 let predicate =
-                    predicate.as_ref().map(|it| format!("WHERE {}", stored::text(it.clone()))).unwrap_or_default();
+                    predicate.as_ref().map(|it| format!("WHERE {}", stored::text(it.deep_copy()))).unwrap_or_default();
                 let text = format!("INSERT INTO t VALUES (0) ON CONFLICT ({columns}) {predicate} DO NOTHING");
                 let alone = parse(&text).map_err(|mut error| {
                     error.position = None;
@@ -41,8 +42,8 @@ pub fn modifying_statement(query: &ast::Query, place: &str) -> Result<Statement,
             }
             Ok(Statement::Insert(Box::new(insert)))
         }
-        SetExpr::Update(ast::Statement::Update(update)) => Ok(Statement::Update(Box::new(update.clone()))),
-        SetExpr::Delete(ast::Statement::Delete(delete)) => Ok(Statement::Delete(Box::new(delete.clone()))),
+        SetExpr::Update(ast::Statement::Update(update)) => Ok(Statement::Update(Box::new(update.deep_copy()))),
+        SetExpr::Delete(ast::Statement::Delete(delete)) => Ok(Statement::Delete(Box::new(delete.deep_copy()))),
         _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("MERGE not supported in {place}"))),
     }
 }

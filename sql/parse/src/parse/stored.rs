@@ -5,10 +5,9 @@
 //!
 //! Every such text was parsed before it was stored. One that cannot be parsed names nothing here; binding it reports the damage.
 
-use std::ops::ControlFlow;
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, VisitMut as _};
-
+use super::syntax::{self, DeepCopy, Rewritten, Visited, Walk};
 use super::{Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
 use crate::types::Type;
@@ -18,11 +17,15 @@ const IMPLIED_SCHEMA: &str = "public";
 
 /// The text that is kept of an expression.
 pub fn text(mut expr: ast::Expr) -> String {
-    let _ = ast::visit_expressions_mut(&mut expr, |part| {
-        respell(part);
-        ControlFlow::<()>::Continue(())
+    syntax::rewrite_expressions(&mut expr, &mut respell);
+    syntax::rewrite(&mut expr, &mut |node| match node {
+        Rewritten::Value(literal) => requote_string(literal),
+        // The library does not escape quotes in names reliably either.
+        Rewritten::AfterOperands(ast::Expr::Identifier(name)) if name.quote_style.is_some() => {
+            (name.quote_style, name.value) = (None, format!("\"{}\"", name.value.replace('"', "\"\"")));
+        }
+        _ => {}
     });
-    let _ = expr.visit(&mut PlainConstants);
     expr.to_string()
 }
 
@@ -37,13 +40,13 @@ fn respell(expr: &mut ast::Expr) {
         // It ignores the word ARRAY in `CAST(a AS int ARRAY)`.
         ast::Expr::Cast { data_type: ast::DataType::Array(form), .. } => {
             if let ast::ArrayElemTypeDef::Qualified(element, _) = form {
-                *form = ast::ArrayElemTypeDef::SquareBracket(element.clone(), None);
+                *form = ast::ArrayElemTypeDef::SquareBracket(Box::new(element.deep_copy()), None);
             }
         }
         ast::Expr::TypedString(ast::TypedString {
             data_type: data_type @ ast::DataType::Custom(..), value, ..
         }) => {
-            let (data_type, literal) = (data_type.clone(), Box::new(ast::Expr::Value(value.clone())));
+            let (data_type, literal) = (data_type.deep_copy(), Box::new(ast::Expr::Value(value.clone())));
             *expr = ast::Expr::Cast { kind: ast::CastKind::DoubleColon, expr: literal, data_type, format: None };
         }
         _ => {}
@@ -52,39 +55,19 @@ fn respell(expr: &mut ast::Expr) {
 
 /// Writes constants without an E. Of plain ones the library takes two quotes in a row for one that is escaped already, so such get one, and so do
 /// control characters.
-struct PlainConstants;
-
-impl ast::VisitorMut for PlainConstants {
-    type Break = ();
-
-    fn post_visit_value(&mut self, literal: &mut ast::ValueWithSpan) -> ControlFlow<()> {
-        if let ast::Value::EscapedStringLiteral(text) | ast::Value::SingleQuotedString(text) = &mut literal.value {
-            let text = std::mem::take(text);
-            literal.value = match text.contains("''") || text.contains("\\'") || text.contains(char::is_control) {
-                true => ast::Value::EscapedStringLiteral(text),
-                false => ast::Value::SingleQuotedString(text),
-            };
-        }
-        ControlFlow::Continue(())
-    }
-
-    /// The library is as careless with quotes in names.
-    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
-        if let ast::Expr::Identifier(name) = expr
-            && name.quote_style.take().is_some()
-        {
-            name.value = format!("\"{}\"", name.value.replace('"', "\"\""));
-        }
-        ControlFlow::Continue(())
+fn requote_string(literal: &mut ast::ValueWithSpan) {
+    if let ast::Value::EscapedStringLiteral(text) | ast::Value::SingleQuotedString(text) = &mut literal.value {
+        let text = std::mem::take(text);
+        literal.value = match text.contains("''") || text.contains("\\'") || text.contains(char::is_control) {
+            true => ast::Value::EscapedStringLiteral(text),
+            false => ast::Value::SingleQuotedString(text),
+        };
     }
 }
 
 fn rewritten(stored: &str, change: &mut dyn FnMut(&mut ast::Expr)) -> String {
     let Ok(mut expr) = parse_expression(stored) else { return stored.to_owned() };
-    let _ = ast::visit_expressions_mut(&mut expr, |part| {
-        change(part);
-        ControlFlow::<()>::Continue(())
-    });
+    syntax::rewrite_expressions(&mut expr, change);
     text(expr)
 }
 
@@ -95,6 +78,18 @@ pub fn unqualified(stored: &str) -> String {
             && let Some(column) = names.last()
         {
             *part = ast::Expr::Identifier(ast::Ident::with_quote('"', fold(column)));
+        }
+    })
+}
+
+/// With the start of `substr` cast to `integer` if it may be untyped, so that all feature levels read it as a number.
+pub fn with_typed_positions(stored: &str) -> String {
+    rewritten(stored, &mut |part| {
+        if let ast::Expr::Substring { shorthand: true, substring_from, .. } = part
+            && let Some(expr) = substring_from.take_if(|start| is_bare_literal(&start.to_string()))
+        {
+            let (kind, data_type) = (ast::CastKind::DoubleColon, ast::DataType::Integer(None));
+            *substring_from = Some(Box::new(ast::Expr::Cast { kind, expr, data_type, format: None }));
         }
     })
 }
@@ -155,15 +150,10 @@ pub fn with_field_renamed(stored: &str, from: &str, to: &str) -> String {
 
 /// Whether it contains a subquery.
 pub fn has_subquery(stored: &str) -> bool {
-    struct Finder;
-    impl ast::Visitor for Finder {
-        type Break = ();
-
-        fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
-            ControlFlow::Break(())
-        }
-    }
-    parse_expression(stored).is_ok_and(|expr| ast::Visit::visit(&expr, &mut Finder).is_break())
+    let Ok(expr) = parse_expression(stored) else { return false };
+    let mut found = false;
+    expr.walk(&mut |node| found |= matches!(node, Visited::Query(_)));
+    found
 }
 
 /// With the string constant or the function name at a position of the text, from 1, replaced where `other` has one.
@@ -259,22 +249,28 @@ fn relation_string(part: &mut ast::Expr) -> Option<&mut String> {
     }
 }
 
+type Replacement<'a> = dyn FnMut(&str) -> Option<String> + 'a;
+
 /// Replaces each string that names a relation, where `replacement` has one for it. Returns whether any changed.
-pub fn replace_relations(expr: &mut ast::Expr, mut replacement: impl FnMut(&str) -> Option<String>) -> bool {
+pub fn replace_relations(expr: &mut ast::Expr, replacement: &mut Replacement<'_>) -> bool {
     let mut has_changed = false;
-    let _ = ast::visit_expressions_mut(expr, |part| {
+    syntax::rewrite_expressions(expr, &mut |part| {
         if let Some(name) = relation_string(part)
             && let Some(new) = replacement(name).filter(|new| new != name)
         {
             (*name, has_changed) = (new, true);
         }
-        ControlFlow::<()>::Continue(())
     });
     has_changed
 }
 
 /// As [`replace_relations`], for text.
-pub fn with_relations(stored: &str, replacement: impl FnMut(&str) -> Option<String>) -> String {
+pub fn with_relations(stored: &str, mut replacement: impl FnMut(&str) -> Option<String>) -> String {
+    with_relations_replaced(stored, &mut replacement)
+}
+
+/// Not generic, so that callers do not compile the tree's destructor.
+fn with_relations_replaced(stored: &str, replacement: &mut Replacement<'_>) -> String {
     // Most expressions contain no string, and need not be parsed.
     let Some(Ok(mut expr)) = stored.contains('\'').then(|| parse_expression(stored)) else { return stored.to_owned() };
     if replace_relations(&mut expr, replacement) { text(expr) } else { stored.to_owned() }

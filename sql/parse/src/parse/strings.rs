@@ -14,18 +14,18 @@ use std::ops::Range;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::unicode_escapes;
+use super::{numbers, unicode_escapes};
 use crate::error::Error;
 
 /// Stands for each character between two pieces of a constant.
 pub(super) const BLOT: char = '\0';
 
-/// The text with its constants in one piece each, and without Unicode escapes in `U&` tokens.
+/// The text with its constants in one piece each, without Unicode escapes in `U&` tokens, and with decimal integers.
 ///
 /// # Errors
-/// 42601 for an invalid Unicode escape, with its position.
+/// 42601 for an invalid Unicode escape or integer, with its position.
 pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
-    unicode_escapes::rewrite(join_pieces(text))
+    numbers::to_decimal(unicode_escapes::rewrite(join_pieces(text))?)
 }
 
 fn join_pieces(text: &str) -> Cow<'_, str> {
@@ -134,7 +134,7 @@ fn begins_word(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || !byte.is_ascii()
 }
 
-fn is_of_word(byte: u8) -> bool {
+pub(super) fn is_of_word(byte: u8) -> bool {
     begins_word(byte) || byte.is_ascii_digit() || byte == b'$'
 }
 

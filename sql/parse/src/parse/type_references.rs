@@ -4,11 +4,11 @@
 //! into the catalog. Stored expressions name a user-defined type with its schema, and an extension's type or function
 //! without one, so they do not depend on the search path.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType};
 
+use super::syntax;
 use super::{data_type, fold, parse_expression, stored};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
@@ -42,9 +42,18 @@ fn element_mut(mut written: &mut DataType) -> &mut DataType {
     }
 }
 
+fn element(mut written: &DataType) -> &DataType {
+    while let DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _) | ArrayElemTypeDef::Qualified(inner, _)) =
+        written
+    {
+        written = inner;
+    }
+    written
+}
+
 /// The location of the name of a type that the library does not know.
 pub fn type_start(written: &DataType) -> Option<sqlparser::tokenizer::Location> {
-    match element_mut(&mut written.clone()) {
+    match element(written) {
         DataType::Custom(name, _) => Some(name.0.first()?.as_ident()?.span.start),
         _ => None,
     }
@@ -61,9 +70,7 @@ pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
         Err(error) if error.code == SqlState::UNDEFINED_OBJECT => {}
         other => return other,
     }
-    let mut copy = written.clone();
-    let element = element_mut(&mut copy);
-    let mut parts = match &*element {
+    let mut parts = match element(written) {
         DataType::Custom(name, modifiers) if modifiers.is_empty() => {
             name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect()
         }
@@ -73,7 +80,8 @@ pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
             name => vec![name.to_lowercase()],
         },
     };
-    let is_array = element != written;
+    let is_array =
+        matches!(written, DataType::Array(ArrayElemTypeDef::SquareBracket(..) | ArrayElemTypeDef::Qualified(..)));
     let name = parts.pop().unwrap_or_default();
     let ty = reference(0, parts.pop().unwrap_or_default(), name);
     Ok(if is_array { ty.array() } else { ty })
@@ -90,32 +98,34 @@ pub struct Name<'a> {
 
 /// Replaces the names of functions and of types that are not built in, where `replacement` gives SQL text for them.
 pub fn with_names(text: &str, mut replacement: impl FnMut(Name<'_>) -> Option<String>) -> String {
+    with_names_replaced(text, &mut replacement)
+}
+
+/// Not generic, so that callers do not compile the tree's destructor.
+fn with_names_replaced(text: &str, replacement: &mut dyn FnMut(Name<'_>) -> Option<String>) -> String {
     let Some(Ok(mut expr)) = text.contains([':', '(']).then(|| parse_expression(text)) else { return text.to_owned() };
     let mut has_changed = false;
-    let _ = ast::visit_expressions_mut(&mut expr, |part| {
-        match part {
-            ast::Expr::Cast { data_type, .. } | ast::Expr::TypedString(ast::TypedString { data_type, .. }) => {
-                if let Ok(ty) = type_or_reference(data_type)
-                    && let Some((schema, name)) = name_of(&ty)
-                    && let Some(new) = replacement(Name { is_function: false, schema, name })
-                {
-                    *element_mut(data_type) = DataType::Custom(vec![ast::Ident::new(new)].into(), Vec::new());
-                    has_changed = true;
-                }
+    syntax::rewrite_expressions(&mut expr, &mut |part| match part {
+        ast::Expr::Cast { data_type, .. } | ast::Expr::TypedString(ast::TypedString { data_type, .. }) => {
+            if let Ok(ty) = type_or_reference(data_type)
+                && let Some((schema, name)) = name_of(&ty)
+                && let Some(new) = replacement(Name { is_function: false, schema, name })
+            {
+                *element_mut(data_type) = DataType::Custom(vec![ast::Ident::new(new)].into(), Vec::new());
+                has_changed = true;
             }
-            ast::Expr::Function(call) => {
-                let parts: Vec<String> = call.name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
-                if let Some((name, schema)) = parts.split_last()
-                    && let schema = schema.last().map(String::as_str)
-                    && let Some(new) = replacement(Name { is_function: true, schema, name })
-                {
-                    call.name = vec![ast::Ident::new(new)].into();
-                    has_changed = true;
-                }
-            }
-            _ => {}
         }
-        ControlFlow::<()>::Continue(())
+        ast::Expr::Function(call) => {
+            let parts: Vec<String> = call.name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
+            if let Some((name, schema)) = parts.split_last()
+                && let schema = schema.last().map(String::as_str)
+                && let Some(new) = replacement(Name { is_function: true, schema, name })
+            {
+                call.name = vec![ast::Ident::new(new)].into();
+                has_changed = true;
+            }
+        }
+        _ => {}
     });
     if has_changed { stored::text(expr) } else { text.to_owned() }
 }
@@ -129,9 +139,9 @@ pub fn stored_name(ty: &Type) -> String {
     }
 }
 
-/// The type or reference in `NULL::type`; `None` for any other expression.
-pub fn of_null_cast(expr: &ast::Expr) -> Option<Type> {
-    match expr {
+/// The type or reference that a text names, as in a cast.
+pub fn of_text(written: &str) -> Option<Type> {
+    match &parse_expression(&format!("NULL::{written}")).ok()? {
         ast::Expr::Cast { expr, data_type, .. } if matches!(**expr, ast::Expr::Value(_)) => {
             type_or_reference(data_type).ok()
         }

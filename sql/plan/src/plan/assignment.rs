@@ -14,15 +14,19 @@ use super::operators::unnested;
 use super::volatile::is_volatile;
 use crate::error::Error;
 use crate::parse::parse_expression;
+use crate::parse::syntax::DeepCopy;
 
 impl Binder<'_> {
     /// One of several columns that a subquery gives. Each asks it again, so it must give the same.
     pub(super) fn assigned_of_row(&mut self, value: &ast::Expr, target: &AssignmentTarget) -> Result<Expr, Error> {
-        let before = self.prerequisites.len();
+        let (before, ctes) = (self.prerequisites.len(), self.ctes.len());
         let typed = self.expression(value)?;
         let assigned = self.assign_to(typed, target)?;
         let differs = |first: &Prerequisite| first.query().is_some_and(|plan| plan.is_volatile());
-        if is_volatile(&assigned) || self.prerequisites[before..].iter().any(differs) {
+        if is_volatile(&assigned)
+            || self.prerequisites[before..].iter().any(differs)
+            || self.ctes[ctes..].iter().any(|cte| cte.plan.is_volatile())
+        {
             return Err(Error::unsupported(
                 "a multiple-column assignment from a volatile subquery",
                 "Assign the columns one by one.",
@@ -77,13 +81,16 @@ fn column_of(query: &ast::Query, place: usize, width: usize) -> Result<ast::Expr
         None => return Err(Error::unsupported("a multiple-column assignment from SELECT *", "Name the columns.")),
     }
     let names: Vec<String> = (0..width).map(|n| format!("c{n}")).collect();
-    let text = format!("(SELECT {} FROM (SELECT 1) AS source ({}))", names[place], names.join(", "));
+    // Each copy reads all columns, so that all get the same plan and choose the same row among ties.
+    let reads_all = String::from_iter(names.iter().map(|name| format!("WHEN {name} IS NULL THEN c{place} ")));
+    let value = format!("CASE {reads_all} ELSE c{place} END");
+    let text = format!("(SELECT {value} FROM (SELECT 1) AS source ({}))", names.join(", "));
     let mut made = parse_expression(&text)?;
     if let ast::Expr::Subquery(outer) = &mut made
         && let SetExpr::Select(select) = &mut *outer.body
         && let Some(ast::TableFactor::Derived { subquery, .. }) = select.from.first_mut().map(|from| &mut from.relation)
     {
-        **subquery = query.clone();
+        **subquery = query.deep_copy();
         return Ok(made);
     }
     Err(Error::internal("a subquery was read as something else"))

@@ -13,13 +13,15 @@ use super::corrections::is_read_alike;
 use super::domains::Declaration;
 use super::expression::Expr;
 use super::level::Level;
+use super::limits::{admit_copy, check_limits, held_bytes};
 use super::name_scope::{Clause, NameScope};
 use super::names::{NameLookups, as_table};
 use super::select::SelectPlan;
 use super::similar::column_hint;
 use super::target::is_unambiguous;
+use super::untyped::UntypedColumns;
 use super::variables::{UsedRelation, UsedVariable, Variables};
-use super::with::WithQuery;
+use super::with::{InlinedCopies, WithQuery};
 use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::{Catalog, Routine, Sequence, Table, user_type_of};
 use crate::context::EvalContext;
@@ -33,6 +35,10 @@ use crate::value::Value;
 
 /// How deep expressions may be nested: more than what the parser lets through, a chain of operators included.
 const MAX_DEPTH: usize = 1_200;
+/// From this depth on, each step checks that its result could be copied. Nested forms such as BETWEEN double it.
+const MEASURED_DEPTH: usize = 8;
+/// At lower depths, one in this many steps checks the statement's limits.
+const STEPS_PER_CHECK: usize = 64;
 /// With less stack left than this, more is made.
 const STACK_LEFT: usize = 256 << 10;
 /// How much is made.
@@ -73,8 +79,6 @@ pub enum Prerequisite {
     Unused,
     /// Whether a subquery has any row.
     Exists(Box<SelectPlan>),
-    /// All rows of a relation that is read several times and may be different each time.
-    Rows(Box<SelectPlan>),
     /// A data-modifying CTE; the slot gets the rows of its RETURNING.
     Part(Box<super::parts::Part>),
     /// Another prerequisite, which calls user-defined routines.
@@ -133,21 +137,30 @@ pub struct Binder<'a> {
     pub level: Level,
     /// The levels around it, the outermost first.
     pub outer: Vec<Level>,
+    pub(super) chain: super::chains::ChainDepth,
     /// Queries of WITH that can be named here, the innermost last.
     pub(super) with: Vec<WithQuery>,
-    /// Columns of the SELECT planned last that are literals without a type.
-    pub(super) untyped: Vec<usize>,
-    /// Recursive queries so far.
+    /// The materialized CTEs of the statement.
+    pub(super) ctes: Vec<super::cte::Cte>,
+    pub(super) inlined: InlinedCopies,
+    /// Columns of the SELECT planned last that are literals or parameters without a type.
+    pub(super) untyped: UntypedColumns,
+    /// A parameter that was bound as text has got another type, so the statement must be bound again.
+    pub(super) has_retyped_parameters: bool,
+    /// Recursive queries and local CTEs so far.
     pub(super) recursions: usize,
     /// If they are asked for: literals that depend on the session, by their places, as it reads them.
     pub(super) readings: Option<Vec<(u32, Value)>>,
     /// The text comes from the catalog, so an earlier release may have written it.
     pub(super) binds_stored_text: bool,
+    /// The query is that of a new materialized view, and must mean what its stored text will.
+    pub(super) fills_materialized_view: bool,
     /// The merged collations of the operands bound so far of the node that is being bound.
     pub(super) operand_collation: Collation,
     /// The text is the constraint of a domain.
     pub(super) binds_domain_check: bool,
     depth: usize,
+    steps: usize,
 }
 
 impl<'a> Binder<'a> {
@@ -185,14 +198,20 @@ impl<'a> Binder<'a> {
             used_statistics: Vec::new(),
             level: Level::new(None, Clause::From),
             outer: Vec::new(),
+            chain: super::chains::ChainDepth::default(),
             with: Vec::new(),
-            untyped: Vec::new(),
+            ctes: Vec::new(),
+            inlined: InlinedCopies::default(),
+            untyped: UntypedColumns::new(),
+            has_retyped_parameters: false,
             recursions: 0,
             readings: None,
             binds_stored_text: false,
+            fills_materialized_view: false,
             operand_collation: Collation::default(),
             binds_domain_check: false,
             depth: 0,
+            steps: 0,
         }
     }
 
@@ -260,15 +279,23 @@ impl<'a> Binder<'a> {
     /// One step deeper into an expression.
     ///
     /// # Errors
-    /// 54001 at the bottom.
+    /// 54001 at the bottom; those of [`check_limits`].
     pub fn deeper<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         if self.depth >= MAX_DEPTH {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the expression is nested too deeply"));
         }
+        self.steps += 1;
+        if self.steps.is_multiple_of(STEPS_PER_CHECK) {
+            check_limits()?;
+        }
         self.depth += 1;
+        let held = (self.depth >= MEASURED_DEPTH).then(held_bytes);
         // Levels take kilobytes, and the stack of a task is not long.
-        let result = stacker::maybe_grow(STACK_LEFT, STACK_MORE, || bind(self));
+        let result = stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.with_own_chain(bind));
         self.depth -= 1;
+        if let (Some(before), Ok(_)) = (held, &result) {
+            admit_copy(held_bytes().saturating_sub(before))?;
+        }
         result
     }
 

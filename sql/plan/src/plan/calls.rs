@@ -8,11 +8,13 @@ use super::expression::{Comparison, Expr};
 use super::literals::or_empty;
 use super::name_scope::Clause;
 use super::records::row_items;
+use super::regex_syntax::regex_flags;
 use super::relational::{Member, Subquery, SubqueryKind};
 use super::select::SelectPlan;
 use super::table_functions::is_set_returning;
 use crate::answer::Column;
 use crate::cast::{CastContext, resolve_cast};
+use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::functions::{
     Argument, BinaryOp, Call, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, resolve_binary,
@@ -48,6 +50,13 @@ pub(super) fn is_built_json(value: &Typed) -> bool {
     matches!(&value.expr, Expr::Function(function, _) if function.name == "json_build_object")
 }
 
+fn renamed(mut call: Typed, name: &str) -> Typed {
+    if let Expr::Function(function, _) = &mut call.expr {
+        name.clone_into(&mut function.name);
+    }
+    call
+}
+
 impl Binder<'_> {
     /// Keeps queries and stored expressions valid that use `json_build_object` as text, as earlier releases allowed.
     pub(super) fn built_json_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
@@ -62,7 +71,7 @@ impl Binder<'_> {
         match expr {
             ast::Expr::Function(function) => match row_items(expr) {
                 Some(items) => self.row(&items),
-                None => self.function(function),
+                None => self.function(function).and_then(|call| self.with_attempted_result(call, function)),
             },
             ast::Expr::Extract { field, expr, .. } => {
                 let field = Typed::new(
@@ -79,7 +88,7 @@ impl Binder<'_> {
                 self.call_over("floor", &[expr])
             }
             ast::Expr::Position { expr, r#in } => self.call_over("position", &[r#in, expr]),
-            ast::Expr::Substring { expr, substring_from, substring_for, .. } => {
+            ast::Expr::Substring { expr, substring_from, substring_for, shorthand, .. } => {
                 let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
                 let mut arguments: Vec<&ast::Expr> = vec![expr];
                 match (substring_from, substring_for) {
@@ -88,7 +97,7 @@ impl Binder<'_> {
                     (None, Some(length)) => arguments.extend([&one, &**length]),
                     (None, None) => {}
                 }
-                self.call_over("substring", &arguments)
+                if *shorthand { self.substr(&arguments) } else { self.call_over("substring", &arguments) }
             }
             ast::Expr::Trim { trim_where, trim_what, expr, trim_characters } => {
                 let name = match trim_where {
@@ -130,6 +139,27 @@ impl Binder<'_> {
                 Err(Error::unsupported("GROUPING SETS", "Use one GROUP BY a statement."))
             }
             other => Err(Error::unsupported(format_args!("the expression {other}"), "")),
+        }
+    }
+
+    /// `substr` is `substring` without the overloads for patterns. Definitions may rely on those, because releases up
+    /// to 0.3 had them.
+    fn substr(&mut self, written: &[&ast::Expr]) -> Result<Typed, Error> {
+        let given = written.iter().map(|argument| self.expression(argument)).collect::<Result<Vec<_>, _>>()?;
+        if !given.get(1).is_some_and(|start| start.ty == Type::Unknown || start.ty.is_string()) {
+            return self.call("substring", given);
+        }
+        let is_corrected = Correction::SubstrPositions.is_active();
+        if self.variables.is_some() {
+            self.names.has_corrected_substr = Some(is_corrected);
+        }
+        match self.call("substr", given.clone()) {
+            // The analysis of corrections recognizes this name with a pattern.
+            Ok(_) if !is_corrected => self.call("substring", given).map(|call| renamed(call, "substr")),
+            // An index on either spelling serves both.
+            Ok(call) => Ok(renamed(call, "substring")),
+            Err(_) if self.binds_definition() => self.call("substring", given),
+            Err(error) => Err(error),
         }
     }
 
@@ -195,6 +225,9 @@ impl Binder<'_> {
                 Argument::Default(literal) => Typed::new(Expr::Constant(Value::text(literal)), Type::Unknown),
             };
             arguments.push(self.coerce(value, target, CastContext::Implicit)?);
+        }
+        if let Some(flags) = regex_flags(&function, &arguments) {
+            self.set_regex_syntax(&mut arguments[1], &function.arguments[1], flags, name)?;
         }
         if let Some(collation) = collation.for_column()
             && let Some(mapping) = collated_case_mapping(name).filter(|_| function.arguments == [Type::Text])

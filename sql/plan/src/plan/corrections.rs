@@ -8,7 +8,10 @@
 
 mod numeric_range;
 mod regex;
+mod routines;
 
+pub(super) use self::regex::has_rust_pattern;
+pub(super) use self::routines::routine_correction;
 use super::binder::Binder;
 use super::expression::{Comparison, Expr};
 use super::name_scope::Clause;
@@ -45,6 +48,10 @@ impl<'a> Analysis<'a> {
             if found.is_none() && !self.old.includes(Correction::NumericRange) && self.may_exceed_38_digits(part) {
                 found = Some(Correction::NumericRange);
             }
+            // A pattern that level 3 refused left no entry or row behind, so patterns in rows outdate nothing.
+            if found.is_none() && !self.old.includes(Correction::RustPatterns) && has_rust_pattern(part) == Some(true) {
+                found = Some(Correction::RustPatterns);
+            }
         });
         found
     }
@@ -76,6 +83,7 @@ impl<'a> Analysis<'a> {
         let zero = |is_affected: bool| is_affected.then_some(Correction::NumericZero);
         match (&function.name[..], arguments) {
             (_, [operand]) if function.is_cast() => self.of_cast(&function.arguments[0], &function.result, operand),
+            ("substr", _) if function.arguments[1] == Type::Text => Some(Correction::SubstrPositions),
             ("timezone", [zone, _]) => self.of_zone(&function.arguments[0], zone),
             ("date_trunc", [_, _, zone]) => self.of_zone(&Type::Text, zone),
             ("to_char" | "to_date" | "json_build_object", _) | ("to_timestamp", [_, _]) => Some(Correction::Formatting),
@@ -215,7 +223,7 @@ impl BoundIndex {
             return None;
         }
         let analysis = Analysis::of_table(table, self.index.semantics);
-        self.keys.iter().chain(&self.predicate).find_map(|expr| analysis.correction(expr))
+        self.keys.iter().chain(&self.predicate).find_map(|expr| analysis.correction(expr)).or(self.routine_correction)
     }
 }
 
@@ -234,19 +242,25 @@ impl Binder<'_> {
                 objects.extend(correction.map(object));
             };
             // An expression that cannot be bound is reported by every write to its table.
-            let of = |old, expr: Option<Expr>| Analysis::of_table(table, old).correction(&expr?);
+            let of = |old: Semantics, bind: &dyn Fn() -> Option<Expr>| {
+                // A correction that the binder applies shows only in an expression that is bound without it.
+                let expr = old.max(Semantics::before(Correction::SubstrPositions)).apply(bind)?;
+                Analysis::of_table(table, old)
+                    .correction(&expr)
+                    .or_else(|| routine_correction(self.catalog, old, &expr))
+            };
             for index in table.indexes.iter().filter(|index| index.semantics < Semantics::CURRENT) {
                 let correction = self.bound_index(table, index).ok().and_then(|bound| bound.outdated_by(table));
                 note(OutdatedKind::Index(index.id), &index.name, correction);
             }
             for check in table.checks.iter().filter(|check| check.semantics < Semantics::CURRENT) {
-                let expr = self.over(table, Clause::Check).stored_condition(&check.expression);
-                note(OutdatedKind::Check, &check.name, of(check.semantics, expr.ok()));
+                let bind = || self.over(table, Clause::Check).stored_condition(&check.expression).ok();
+                note(OutdatedKind::Check, &check.name, of(check.semantics, &bind));
             }
             for column in table.columns.iter().filter(|column| column.semantics < Semantics::CURRENT) {
                 let Some(text) = column.generation() else { continue };
-                let expr = self.over(table, Clause::Generation).stored_value(text, column);
-                note(OutdatedKind::GeneratedColumn, &column.name, of(column.semantics, expr.ok()));
+                let bind = || self.over(table, Clause::Generation).stored_value(text, column).ok();
+                note(OutdatedKind::GeneratedColumn, &column.name, of(column.semantics, &bind));
             }
         }
         objects

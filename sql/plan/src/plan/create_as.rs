@@ -20,6 +20,7 @@ pub(super) fn bind(binder: &mut Binder<'_>, statement: &Statement) -> Result<Opt
     let plan = match &ddl.change {
         Change::CreateView(create) if create.is_materialized && create.with_data => {
             binder.view_definition(create)?;
+            binder.fills_materialized_view = true;
             Some(binder.query(&create.query)?)
         }
         Change::Refresh { name, with_data: true, .. } => {

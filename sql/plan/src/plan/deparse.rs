@@ -206,7 +206,7 @@ impl Printer<'_> {
 
     pub(super) fn piece(&mut self, expr: &ast::Expr) -> Option<Piece> {
         if self.layout.is_some() {
-            return stacker::maybe_grow(256 << 10, 2 << 20, || self.query_piece(unnested(expr)));
+            return crate::parse::depth::with_statement_stack(|| self.query_piece(unnested(expr)));
         }
         self.depth += 1;
         let piece = if self.depth < DEPTH_MAX { self.form(unnested(expr)) } else { None };

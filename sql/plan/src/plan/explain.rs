@@ -79,6 +79,7 @@ impl Plan {
             body: Body::Explain(explanation.rows(&self, None, context)),
             columns,
             prerequisites: Vec::new(),
+            ctes: Vec::new(),
             sequences: Vec::new(),
             effects: Effects::of_explain(),
             shared_storage: None,

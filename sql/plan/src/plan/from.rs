@@ -16,6 +16,7 @@ use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::PolicyCommand;
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{TableName, fold};
 use crate::storage::Past;
 use crate::virtual_tables::Resolved;
@@ -93,22 +94,24 @@ impl Binder<'_> {
                 self.function_source(&name, args, alias.as_ref(), *with_ordinality)
             }
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
-                let arrays = array_exprs.iter().map(|array| FunctionArg::Unnamed(FunctionArgExpr::Expr(array.clone())));
+                let arrays =
+                    array_exprs.iter().map(|array| FunctionArg::Unnamed(FunctionArgExpr::Expr(array.deep_copy())));
                 let name = super::routine_lookup::FunctionName::built_in("unnest");
                 self.function_source(&name, &arrays.collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
-                let mut plan = self.query(subquery)?;
-                // Few rows that are locked, as those of a queue: their partners are looked up.
-                if !subquery.locks.is_empty() && plan.limit.is_some() {
-                    plan = self.kept(plan)?;
-                }
+                let plan = self.query(subquery)?;
                 let Some(alias) = alias else {
                     return Err(Error::syntax("subquery in FROM must have an alias")
                         .with_hint("For example, FROM (SELECT ...) [AS] foo."));
                 };
                 let mut relation = Relation::of_columns(fold(&alias.name), plan.columns.iter());
                 rename(&mut relation, Some(alias))?;
+                // Rows that are taken from a queue must be chosen only once.
+                if !subquery.locks.is_empty() && plan.limit.is_some() && plan.is_volatile() {
+                    let scan = self.materialize(&relation.alias, plan.columns.clone(), plan);
+                    return Ok((Source::Cte(scan), relation, false));
+                }
                 Ok((plan.into_source(), relation, false))
             }
             other => Err(Error::unsupported(format_args!("FROM {other}"), "")),
@@ -246,6 +249,7 @@ impl Binder<'_> {
             Source::Table(access) => Source::Table(Box::new(access.wanting(wanted.clone()))),
             Source::Virtual(system, _) => Source::Virtual(system, wanted.clone()),
             Source::Subquery(plan, _) => Source::Subquery(plan, wanted.clone()),
+            Source::Cte(scan) => scan.into_source(wanted.clone()),
             Source::Relational(node) => {
                 let output = wanted.iter().map(|n| (Expr::Column(*n), relation.columns[*n].ty.clone())).collect();
                 let columns = wanted.iter().map(|n| relation.columns[*n].as_result());

@@ -9,6 +9,7 @@ use super::name_scope::Clause;
 use super::output::Output;
 use super::select::{Grouping, same};
 use crate::error::{Error, SqlState};
+use crate::parse::syntax::DeepCopy;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -285,7 +286,7 @@ fn nested_rollup_or_cube(set: &[ast::Expr]) -> Result<Option<ast::Expr>, Error> 
         _ => return Ok(None),
     };
     let parts = list.args.iter().map(|argument| match argument {
-        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Ok(vec![key.clone()]),
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Ok(vec![key.deep_copy()]),
         other => Err(Error::syntax(format!("syntax error at or near \"{other}\""))),
     });
     Ok(Some(make(parts.collect::<Result<_, Error>>()?)))

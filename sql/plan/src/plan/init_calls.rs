@@ -38,10 +38,7 @@ impl Prerequisite {
     /// Its query, if it has one.
     pub(super) fn query(&self) -> Option<&SelectPlan> {
         match self {
-            Prerequisite::Scalar(plan)
-            | Prerequisite::List(plan, _)
-            | Prerequisite::Exists(plan)
-            | Prerequisite::Rows(plan) => Some(plan),
+            Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Exists(plan) => Some(plan),
             Prerequisite::Calling(calling) => calling.prerequisite.query(),
             _ => None,
         }

@@ -113,7 +113,7 @@ impl Binder<'_> {
     /// Binds FROM: the relations come into the present level, their sources are given in the same order.
     pub(super) fn bind_from(&mut self, from: &[ast::TableWithJoins]) -> Result<(Vec<Source>, Option<FromTree>), Error> {
         let (mut sources, mut tree) = (Vec::new(), None);
-        self.join_all(from, &mut sources, &mut tree)?;
+        self.with_parallel_chain(|binder| binder.join_all(from, &mut sources, &mut tree))?;
         Ok((sources, tree))
     }
 
@@ -218,13 +218,15 @@ impl Binder<'_> {
             self.level.require_unique_names(first)?;
             return Ok((tree, self.level.name_join(alias, first..self.level.relations.len(), &star)?));
         }
+        self.lengthen_chain(1)?;
         // Functions see what is on their left, with or without the word LATERAL.
         let visible = match factor {
             TableFactor::Table { args: None, .. } | TableFactor::Derived { lateral: false, .. } => 0..0,
             _ => 0..self.level.relations.len(),
         };
-        let (mut source, relation, is_scalar) =
-            self.within(Clause::From.seeing(visible), |binder| binder.nested(|binder| binder.from(factor)))?;
+        let (mut source, relation, is_scalar) = self.within(Clause::From.seeing(visible), |binder| {
+            binder.nested(|binder| binder.with_own_chain(|binder| binder.from(factor)))
+        })?;
         if is_scalar {
             self.level.scalar_functions.push(self.level.relations.len());
         }
@@ -434,6 +436,7 @@ impl Binder<'_> {
             }
             Source::Virtual(table, _) => Node::Rows(Box::new(rows(Source::Virtual(table, wanted), filter, columns))),
             Source::Subquery(plan, _) => Node::Rows(Box::new(rows(Source::Subquery(plan, wanted), filter, columns))),
+            Source::Cte(scan) => Node::Rows(Box::new(rows(scan.into_source(wanted), filter, columns))),
             other => Node::Rows(Box::new(rows(other, filter, columns))),
         };
         (node, places)

@@ -29,6 +29,10 @@ pub struct NameLookups {
     /// The catalog rows of the types and extensions that it names, and those that decided how their names resolved.
     type_rows: Vec<(u32, Option<Description>)>,
     pub(super) policies: super::row_security::PolicyUse,
+    /// Whether its regular expressions have Rust's syntax; `None` if none of them follows the setting.
+    pub(super) has_rust_regex: Option<bool>,
+    /// Set in a routine whose `substr` depends on the semantics: an outdated index may call the routine too.
+    pub(super) has_corrected_substr: Option<bool>,
 }
 
 #[derive(Clone)]
@@ -154,7 +158,7 @@ impl<'a> Binder<'a> {
     /// on their schemas matters.
     pub(super) fn pin_relations(&self, expr: &mut ast::Expr) {
         if self.binds_stored_text {
-            stored::replace_relations(expr, |literal| Some(self.catalog.stored_relation(literal)?.to_string()));
+            stored::replace_relations(expr, &mut |literal| Some(self.catalog.stored_relation(literal)?.to_string()));
         }
     }
 

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::cte::Cte;
 use super::expression::Expr;
 use super::level::WindowCall;
 use super::partitions::pruning::Pruning;
@@ -25,6 +26,7 @@ pub enum Operator {
     Subplans(Subplans),
     Materialize(Materialize),
     Shared(Shared),
+    With(With),
     /// The rows of each plan in turn.
     Append(Vec<SelectPlan>),
     Partitions(PartitionScan),
@@ -167,8 +169,10 @@ pub struct Materialize {
     pub keys: Vec<Expr>,
     pub values: Vec<Expr>,
     /// The same rows read from storage, for the first run and for an input that does not fit in memory. `None` if the
-    /// input is volatile.
+    /// input is volatile or deeply nested.
     pub direct: Option<SelectPlan>,
+    /// The input has a choice among ties, so the first run uses the kept rows too.
+    pub has_choice: bool,
 }
 
 /// One of several plans of a statement that have the same rows. The first to run keeps them for the others, if they fit
@@ -177,6 +181,13 @@ pub struct Materialize {
 pub struct Shared {
     /// The same for all of these plans, and different from every [`Materialize::id`].
     pub id: usize,
+    pub input: SelectPlan,
+}
+
+/// A query with [local CTEs](super::cte), which start again with each of its runs.
+#[derive(Clone, Debug)]
+pub struct With {
+    pub ctes: Vec<Cte>,
     pub input: SelectPlan,
 }
 
@@ -271,6 +282,7 @@ impl Operator {
             Operator::SetOperation(operation) => vec![&operation.left, &operation.right],
             Operator::Recursive(recursive) => vec![&recursive.first, &recursive.step],
             Operator::Segments(segments) => vec![&segments.input, &segments.body],
+            Operator::With(with) => with.ctes.iter().map(|cte| &cte.plan).chain([&with.input]).collect(),
             Operator::WorkTable(_) => Vec::new(),
             Operator::Subplans(Subplans { input, .. })
             | Operator::Materialize(Materialize { input, .. })

@@ -165,6 +165,7 @@ impl Binder<'_> {
         let context = if op == BinaryOp::Concat { CastContext::Assignment } else { CastContext::Implicit };
         let mut left = self.coerce(left, &function.left, context)?;
         let mut right = self.coerce(right, &function.right, context)?;
+        self.set_operand_syntax(op, &mut right, &function.right)?;
         match (op, &function.left, &function.right) {
             (BinaryOp::Concat, Type::Array(_), Type::Array(_)) => {}
             (BinaryOp::Concat, Type::Array(element), _) => left = or_empty(left, element),
@@ -385,6 +386,7 @@ impl Binder<'_> {
             BinaryOp::Less | BinaryOp::LessEqual | BinaryOp::Greater | BinaryOp::GreaterEqual => {
                 let strict =
                     if matches!(op, BinaryOp::Less | BinaryOp::LessEqual) { BinaryOp::Less } else { BinaryOp::Greater };
+                self.lengthen_chain(pairs.len())?;
                 let mut result: Option<Expr> = None;
                 for (left, right) in pairs.into_iter().rev() {
                     let here =
@@ -578,7 +580,9 @@ impl Binder<'_> {
             ));
         }
         let operand = self.coerce(operand, &function.left, CastContext::Implicit)?;
-        let array = self.coerce(array, &Type::Array(Box::new(function.right.clone())), CastContext::Implicit)?;
+        let ty = Type::Array(Box::new(function.right.clone()));
+        let mut array = self.coerce(array, &ty, CastContext::Implicit)?;
+        self.set_operand_syntax(op, &mut array, &ty)?;
         Ok(Typed::new(
             Expr::Quantified(Box::new(Quantified { op: function, operand, array, all, negated })),
             Type::Bool,

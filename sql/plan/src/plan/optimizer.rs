@@ -11,6 +11,7 @@
 mod batches;
 mod calls;
 mod composite_keys;
+mod ctes;
 mod join_graph;
 mod join_order;
 mod logical;
@@ -24,15 +25,16 @@ mod shared_groups;
 mod subplans;
 mod system_tables;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use logical::{ColumnInfo, LogicalSubquery};
-use search::Need;
+use logical::{ColumnInfo, Id, LogicalSubquery};
+use physical::Physical;
 
 use super::Body;
 use super::access::conjuncts;
 use super::binder::{Binder, Prerequisite};
 use super::choice::Order;
+use super::cte::CteId;
 use super::estimate::{Estimate, Estimates};
 use super::expression::Expr;
 use super::operator::{Fallback, Operator, SMALL_WORK_MEMORY};
@@ -73,12 +75,15 @@ pub(super) struct Optimizer<'b, 'a> {
     /// By column id.
     columns: Vec<ColumnInfo>,
     subqueries: Vec<LogicalSubquery>,
+    ctes: HashMap<CteId, ctes::PlannedCte>,
     /// The column behind each argument.
     arguments: Vec<usize>,
     /// The last number given to a plan, a subplan or a materialization.
     last_id: usize,
     /// The alternatives costed so far.
     effort: usize,
+    /// The deepest nesting of `Materialize` operators in the input that is being planned for one.
+    materialize_depth: usize,
     /// The setting, once a query has depended on it.
     pub(super) executor: Option<Executor>,
     /// The ids of the leaf partitions that a scan was planned for.
@@ -93,8 +98,10 @@ impl<'b, 'a> Optimizer<'b, 'a> {
             columns,
             subqueries,
             arguments,
+            ctes: HashMap::new(),
             last_id: 0,
             effort: 0,
+            materialize_depth: 0,
             executor: None,
             scanned_partitions: HashSet::new(),
         }
@@ -102,6 +109,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
     /// Replaces every bound query of a statement with its physical plan.
     pub(super) fn statement(&mut self, body: &mut Body) -> Result<(), Error> {
+        self.statement_ctes()?;
         let mut prerequisites = std::mem::take(&mut self.binder.prerequisites);
         for mut prerequisite in &mut prerequisites {
             while let Prerequisite::Calling(calling) = prerequisite {
@@ -109,7 +117,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
             }
             match prerequisite {
                 Prerequisite::Exists(plan) => self.query(plan, Some(1.0))?,
-                Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) | Prerequisite::Rows(plan) => {
+                Prerequisite::Scalar(plan) | Prerequisite::List(plan, _) => {
                     self.query(plan, None)?;
                 }
                 Prerequisite::Part(part) => self.body(&mut part.body)?,
@@ -129,8 +137,9 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                 }
                 _ => None,
             });
-            self.share_groups(init_plans.chain([plan]).collect());
-            self.binder.prerequisites = prerequisites;
+            let mut ctes = std::mem::take(&mut self.binder.ctes);
+            self.share_groups(init_plans.chain(ctes.iter_mut().map(|cte| &mut cte.plan)).chain([plan]).collect());
+            (self.binder.prerequisites, self.binder.ctes) = (prerequisites, ctes);
         }
         Ok(())
     }
@@ -168,24 +177,33 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         if is_simple(plan) && (locks || !self.stages_call(plan)) {
             return self.simple_query(plan, goal);
         }
+        self.searched_query(plan, goal).map(drop)
+    }
+
+    /// The cheapest plan for the row executor.
+    fn row_plan(&mut self, plan: &SelectPlan, goal: Option<f64>) -> Result<Physical, Error> {
+        let (rel, output) = self.lower_query(plan, &mut lower::Scopes::default())?;
+        let mut rows = self.plan_branch(&logical::Branch { rel, output }, goal, None)?;
+        rows.plan.columns = plan.columns.clone();
+        Ok(rows)
+    }
+
+    /// Chooses the executor and the plan. Returns the result columns, or none if no logical plan was needed.
+    fn searched_query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<Vec<Id>, Error> {
         let executor = *self.executor.get_or_insert_with(|| Executor::of(self.binder.context));
         let tree = if let Source::Relational(node) = &plan.source { Some(&**node) } else { None };
         let support = tree.filter(|_| executor != Executor::Rows).map_or(batches::Support::None, batches::support);
         if support == batches::Support::Full && (executor == Executor::Batches || tree.is_some_and(batches::is_deep)) {
             plan.estimates.id = self.next_id();
-            return self.for_batches(plan);
+            return self.for_batches(plan).map(|()| Vec::new());
         }
-        let (rel, output) = self.lower_query(plan, &mut lower::Scopes::default())?;
-        let need = Need { columns: output.iter().copied().collect(), order: &[], goal, loops: None };
-        let rows = self.plan_unordered(&rel, &need)?;
-        let (held, estimate) = (rows.held, rows.estimate());
+        let Physical { plan: rows, layout, held, .. } = self.row_plan(plan, goal)?;
+        let estimate = rows.estimates.result;
         let excess = self.binder.context.work_memory().saturating_sub(SMALL_WORK_MEMORY);
         if support == batches::Support::Full && held > HELD_BYTES_MAX + HELD_PER_WORK_MEMORY * excess as f64 {
             plan.estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
-            return self.for_batches(plan);
+            return self.for_batches(plan).map(|()| layout);
         }
-        let mut rows = self.arrange(rows, &output).plan;
-        rows.columns = plan.columns.clone();
         if held > 0.0 && support != batches::Support::None {
             self.for_batches(plan)?;
             if let Source::Relational(batches) = std::mem::replace(&mut plan.source, Source::OneRow) {
@@ -195,7 +213,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         } else {
             *plan = rows;
         }
-        Ok(())
+        Ok(layout)
     }
 
     /// Chooses the access path of a query whose stages stay as they are.
@@ -228,6 +246,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                 locked.rows.estimates.result
             }
             Source::Virtual(table, wanted) => self.system_estimate(*table, wanted, plan.filter.as_ref()),
+            Source::Cte(scan) => self.cte_scan(scan),
             other => physical::source_estimate(other),
         };
         let mut result = match &plan.grouping {

@@ -17,6 +17,15 @@ impl Node {
         self.own_expressions_mut(&mut |expr| change(expr, levels));
     }
 
+    /// As [`Node::expressions`], without changing them.
+    fn visit_expressions(&self, levels: usize, visit: &mut dyn FnMut(&Expr, usize)) {
+        let is_lateral = matches!(self, Node::Lateral { .. });
+        for (place, input) in self.inputs().into_iter().enumerate() {
+            input.visit_expressions(levels + usize::from(is_lateral && place == 1), visit);
+        }
+        self.own_expressions().into_iter().for_each(|expr| visit(expr, levels));
+    }
+
     /// Renumbers references to the columns of the row `levels` further out.
     pub(super) fn map_outer(&mut self, levels: usize, place: &mut dyn FnMut(usize) -> usize) {
         self.expressions(levels, &mut |expr, levels| expr.map_at(levels, place));
@@ -40,7 +49,7 @@ impl Node {
     }
 
     fn collect_references(&self, levels: usize, found: &mut Vec<(usize, usize)>) {
-        self.clone().expressions(levels, &mut |expr, levels| expr.collect_references(levels, found));
+        self.visit_expressions(levels, &mut |expr, levels| expr.collect_references(levels, found));
     }
 
     /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row: without them the engine
@@ -76,7 +85,7 @@ impl Node {
 
     fn refers_beyond(&self, levels: usize) -> bool {
         let mut found = false;
-        self.clone().expressions(levels, &mut |expr, levels| found |= expr.refers_beyond(levels));
+        self.visit_expressions(levels, &mut |expr, levels| found |= expr.refers_beyond(levels));
         found
     }
 }

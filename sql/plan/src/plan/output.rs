@@ -11,6 +11,7 @@ use super::level::{Level, Star};
 use super::name_scope::Clause;
 use super::records::is_all_fields;
 use super::select::{SortKey, same};
+use super::untyped::UntypedColumns;
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
@@ -24,8 +25,8 @@ pub(super) struct Output {
     pub(super) types: Vec<Type>,
     /// Of the visible ones.
     pub(super) columns: Vec<Column>,
-    /// Which of them are literals without a type, taken as text unless a set operation knows better.
-    pub(super) untyped: Vec<usize>,
+    /// Which of them have no type of their own, and are taken as text unless a set operation knows better.
+    pub(super) untyped: UntypedColumns,
 }
 
 impl Output {
@@ -107,7 +108,7 @@ impl Binder<'_> {
 
     fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
         let typed = self.expression(expr)?;
-        let untyped = matches!((&typed.expr, &typed.ty), (Expr::Constant(_), Type::Unknown));
+        self.note_untyped(&typed, output.columns.len(), &mut output.untyped);
         let Typed { expr: bound, ty, collation, .. } = self.settle(typed)?;
         let mut column =
             Column::plain(alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned()), ty.clone());
@@ -116,9 +117,6 @@ impl Binder<'_> {
             (column.table_oid, column.column_no) = self.level.origin(*place);
         }
         output.push(bound, ty, column);
-        if untyped {
-            output.untyped.push(output.columns.len() - 1);
-        }
         Ok(())
     }
 

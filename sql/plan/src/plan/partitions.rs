@@ -19,6 +19,7 @@ use super::select::same;
 use super::target::{BoundIndex, Target};
 use super::upsert::Upsert;
 use crate::catalog::{Catalog, Partitioning, Table, show_values};
+use crate::corrections::{Correction, Semantics};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::Indexed;
 use crate::value::{Row, Value};
@@ -174,7 +175,9 @@ impl Binder<'_> {
             table.partitioning.clone().ok_or_else(|| Error::internal("a parent has no partition key"))?;
         let parts = partitioning.keys.iter().map(|key| match &key.source {
             Indexed::Column(id) => rows.find_column(&table.column_by_id(*id).name).map(Expr::Column),
-            Indexed::Expression(text) => Ok(self.over(rows, Clause::Index).stored(text)?.expr),
+            // Rows stay in their partitions, so a key keeps the meaning with which they were routed.
+            Indexed::Expression(text) => Semantics::before(Correction::SubstrPositions)
+                .apply(|| Ok(self.over(rows, Clause::Index).stored(text)?.expr)),
         });
         Ok(BoundKey { table: table.clone(), parts: parts.collect::<Result<_, _>>()?, partitioning })
     }

@@ -8,8 +8,6 @@ use sqlparser::ast;
 
 use super::Body;
 use super::binder::{Binder, Prerequisite};
-use super::expression::Expr;
-use super::joins::rows;
 use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
@@ -25,6 +23,9 @@ pub struct Part {
     pub body: Body,
     /// Whether anything reads its rows. If not, it runs after the main statement, as in PostgreSQL.
     pub is_read: bool,
+    /// The materialized CTEs up to it that may lock rows. They would skip changed rows, so they are completed before it
+    /// and before the main statement.
+    pub locking_ctes: Vec<usize>,
 }
 
 impl Binder<'_> {
@@ -74,7 +75,7 @@ impl Binder<'_> {
         place: &str,
     ) -> Result<(usize, ReturnedColumns), Error> {
         let (statement, visible) = (modifying_statement(query, place)?, self.with.len());
-        query.with.iter().try_for_each(|with| self.bind_with(with, None))?;
+        self.bind_ctes_of(query)?;
         let body = self.row_change(&statement)?.ok_or_else(|| Error::internal("a part changes no rows"))?;
         self.with.truncate(visible);
         self.level = super::level::Level::new(None, super::name_scope::Clause::From);
@@ -83,7 +84,8 @@ impl Binder<'_> {
     }
 
     fn add_part(&mut self, body: Body) -> usize {
-        self.prerequisites.push(Prerequisite::Part(Box::new(Part { body, is_read: false })));
+        let part = Part { body, is_read: false, locking_ctes: self.locking_ctes() };
+        self.prerequisites.push(Prerequisite::Part(Box::new(part)));
         self.prerequisites.len() - 1
     }
 
@@ -108,7 +110,6 @@ impl Binder<'_> {
 impl SelectPlan {
     /// The rows in a slot.
     pub(super) fn of_slot(slot: usize, columns: Arc<[Column]>) -> SelectPlan {
-        let output = (0..columns.len()).map(Expr::Column).collect();
-        SelectPlan { output, columns, ..rows(Source::Kept(slot), Vec::new(), Vec::new()) }
+        SelectPlan::of_source(Source::Kept(slot), columns)
     }
 }

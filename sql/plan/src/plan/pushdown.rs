@@ -5,11 +5,11 @@
 //! something there refers to. Reads by key and reads under locks are as they are: there is little to gain, and a lock is about the row as it is then.
 
 use super::access::{Access, Path, is_fixed};
-use super::corrections::Analysis;
+use super::corrections::{Analysis, has_rust_pattern};
 use super::expression::Expr;
 use super::portable::{self, Fixed, Takes};
 use super::select::{SelectPlan, Source};
-use crate::corrections::Semantics;
+use crate::corrections::{Correction, Semantics};
 use crate::types::Type;
 
 /// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
@@ -50,7 +50,12 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
         _ => None,
     });
     let columns = access.columns.iter().map(|column| &access.table.columns[*column].ty).collect();
-    Semantics::of_level(expr.feature_level()) <= replicas
+    let mut may_be_refused = false;
+    if !replicas.includes(Correction::RustPatterns) {
+        expr.walk(&mut |part| may_be_refused |= has_rust_pattern(part).is_none());
+    }
+    !may_be_refused
+        && Semantics::of_level(expr.feature_level()) <= replicas
         && Analysis { old: replicas, columns }.correction(&expr).is_none()
 }
 

@@ -14,6 +14,7 @@ use super::user_types::row_type;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::functions::{ROW_CONSTRUCTOR, field_selector, is_function, row_constructor};
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{ALL_FIELDS, fold};
 use crate::types::{Field, Type};
 use crate::value::Value;
@@ -37,9 +38,9 @@ pub(super) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {
         return None;
     }
     let item = |argument: &FunctionArg| match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.deep_copy()),
         FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => {
-            Some(ast::Expr::QualifiedWildcard(name.clone(), ast::helpers::attached_token::AttachedToken::empty()))
+            Some(ast::Expr::QualifiedWildcard(name.deep_copy(), ast::helpers::attached_token::AttachedToken::empty()))
         }
         _ => None,
     };
@@ -211,6 +212,7 @@ impl Binder<'_> {
             _ => self.expression(root)?,
         };
         for run in chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_)))) {
+            self.lengthen_chain(1)?;
             value = match run {
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] if name.value == ALL_FIELDS => value,
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] => self.field_named(value, &fold(name))?,
@@ -237,7 +239,9 @@ impl Binder<'_> {
             let declaration = declared.map_or(Declaration::Unknown, |(_, domain)| Declaration::of(domain));
             return Ok(Typed { declaration, ..self.collated_field(&value, index) });
         }
-        if let Some(call) = self.attribute_call(name, value.clone())? {
+        if self.catalog.has_routines()
+            && let Some(call) = self.attribute_call(name, value.clone())?
+        {
             return Ok(call);
         }
         let ty = value.ty.plain_name();

@@ -3,19 +3,20 @@
 //! The rules are PostgreSQL's. They ensure that the recursive term reads the work table exactly once, and in a position
 //! where iterating over the new rows alone gives the right result.
 
-use std::ops::ControlFlow;
-
-use sqlparser::ast::{self, JoinOperator, SetExpr, SetOperator, SetQuantifier, TableFactor, Visit, Visitor};
+use sqlparser::ast::{self, JoinOperator, SetExpr, SetOperator, SetQuantifier, TableFactor};
 
 use super::binder::Binder;
 use crate::error::{Error, SqlState};
 use crate::functions::is_aggregate;
 use crate::parse::fold;
+use crate::parse::syntax::{Visited, Walk};
+
+pub(super) mod counts;
 
 /// The parts of a valid recursive CTE.
 pub(super) struct RecursiveUnion<'q> {
-    /// A WITH clause that both terms see.
-    pub(super) with: Option<&'q ast::With>,
+    /// The query around both terms that has a WITH clause.
+    pub(super) with_owner: Option<&'q ast::Query>,
     pub(super) quantifier: SetQuantifier,
     pub(super) first: &'q SetExpr,
     pub(super) step: &'q SetExpr,
@@ -32,14 +33,16 @@ impl Binder<'_> {
             return Ok((0..ctes.len()).collect());
         }
         let names: Vec<String> = ctes.iter().map(|cte| fold(&cte.alias.name)).collect();
-        let dependencies = |(n, cte): (usize, &ast::Cte)| -> Vec<usize> {
+        let dependencies = |(n, cte): (usize, &ast::Cte)| -> Result<Vec<usize>, Error> {
+            crate::cancel::check_interrupt()?;
             let found = References::collect(|references| references.query(&cte.query, None));
             let indexes = found.iter().filter_map(|reference| names.iter().position(|name| *name == reference.name));
-            indexes.filter(|other| *other != n).collect()
+            Ok(indexes.filter(|other| *other != n).collect())
         };
-        let dependencies: Vec<Vec<usize>> = ctes.iter().enumerate().map(dependencies).collect();
+        let dependencies: Vec<Vec<usize>> = ctes.iter().enumerate().map(dependencies).collect::<Result<_, _>>()?;
         let (mut order, mut is_placed) = (Vec::new(), vec![false; ctes.len()]);
         while let Some(first) = is_placed.iter().position(|is_placed| !is_placed) {
+            crate::cancel::check_interrupt()?;
             let is_ready = |n: &usize| !is_placed[*n] && dependencies[*n].iter().all(|other| is_placed[*other]);
             let Some(next) = (first..ctes.len()).find(is_ready) else {
                 let message = "mutual recursion between WITH items is not implemented";
@@ -64,10 +67,10 @@ impl Binder<'_> {
         }
         let invalid =
             |message: String, at| self.locate_at(Error::new(SqlState::INVALID_RECURSION, message), self.place_of(at));
-        let mut with = None;
+        let mut with_owner = None;
         loop {
             refuse_clauses(query)?;
-            if query.with.is_some() && std::mem::replace(&mut with, query.with.as_ref()).is_some() {
+            if query.with.is_some() && with_owner.replace(query).is_some() {
                 return Err(Error::syntax("multiple WITH clauses not allowed"));
             }
             let SetExpr::Query(inner) = &*query.body else { break };
@@ -82,7 +85,7 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let found = References::collect(|references| {
-            with.iter().for_each(|with| references.with(with, Some("a subquery")));
+            with_owner.iter().flat_map(|it| &it.with).for_each(|with| references.with(with, Some("a subquery")));
             references.body(left, None, Some("its non-recursive term"));
             references.body(right, None, None);
         });
@@ -100,7 +103,7 @@ impl Binder<'_> {
             let message = "aggregate functions are not allowed in a recursive query's recursive term";
             return Err(invalid(message.to_owned(), aggregate));
         }
-        Ok(Some(RecursiveUnion { with, quantifier: *set_quantifier, first: left, step: right }))
+        Ok(Some(RecursiveUnion { with_owner, quantifier: *set_quantifier, first: left, step: right }))
     }
 }
 
@@ -158,11 +161,15 @@ impl References {
     fn query(&mut self, query: &ast::Query, within: Within) {
         let outer = self.shadowed.len();
         query.with.iter().for_each(|with| self.with(with, within));
+        self.query_after_with(query, within);
+        self.shadowed.truncate(outer);
+    }
+
+    fn query_after_with(&mut self, query: &ast::Query, within: Within) {
         let aggregate = self.expressions(&query.order_by);
         self.body(&query.body, aggregate, within);
         self.expressions(&query.limit_clause);
         self.expressions(&query.fetch);
-        self.shadowed.truncate(outer);
     }
 
     /// Walks the CTEs and leaves their names in scope.
@@ -200,7 +207,7 @@ impl References {
                     (_, true) => (Some("EXCEPT"), Some("EXCEPT")),
                     (_, false) => (within, Some("EXCEPT")),
                 };
-                self.body(left, None, left_within);
+                stacker::maybe_grow(256 << 10, 2 << 20, || self.body(left, None, left_within));
                 self.body(right, None, right_within);
             }
             SetExpr::Table(table) => {
@@ -208,14 +215,8 @@ impl References {
                     self.relation(name, None, within);
                 }
             }
-            SetExpr::Update(ast::Statement::Update(ast::Update {
-                from: Some(ast::UpdateTableFromKind::AfterSet(from)),
-                ..
-            }))
-            | SetExpr::Delete(ast::Statement::Delete(ast::Delete { using: Some(from), .. })) => {
-                from.iter().for_each(|item| self.joins(item, None, within));
-                self.expressions(body);
-            }
+            SetExpr::Update(ast::Statement::Update(update)) => self.update(update),
+            SetExpr::Delete(ast::Statement::Delete(delete)) => self.delete(delete),
             other => {
                 self.expressions(other);
             }
@@ -260,43 +261,24 @@ impl References {
     }
 
     /// Walks the subqueries of a clause, and returns the name of the first aggregate outside them.
-    fn expressions(&mut self, clause: &impl Visit) -> Option<ast::Ident> {
-        let mut visitor = ClauseVisitor { references: self, depth: 0, aggregate: None };
-        let ControlFlow::Continue(()) = clause.visit(&mut visitor);
-        visitor.aggregate
-    }
-}
-
-struct ClauseVisitor<'r> {
-    references: &'r mut References,
-    /// The number of subqueries around the visited node.
-    depth: usize,
-    aggregate: Option<ast::Ident>,
-}
-
-impl Visitor for ClauseVisitor<'_> {
-    type Break = std::convert::Infallible;
-
-    fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Self::Break> {
-        if self.depth == 0 {
-            self.references.query(query, Some("a subquery"));
-        }
-        self.depth += 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<Self::Break> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
-    }
-
-    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<Self::Break> {
-        if let (0, None, ast::Expr::Function(function)) = (self.depth, &self.aggregate, expr)
-            && function.over.is_none()
-        {
-            let name = function.name.0.last().and_then(|part| part.as_ident());
-            self.aggregate = name.filter(|name| is_aggregate(&fold(name))).cloned();
-        }
-        ControlFlow::Continue(())
+    fn expressions(&mut self, clause: &dyn Walk) -> Option<ast::Ident> {
+        let (mut open_queries, mut aggregate) = (0_usize, None);
+        clause.walk(&mut |node| match node {
+            Visited::Query(query) => {
+                if open_queries == 0 {
+                    self.query(query, Some("a subquery"));
+                }
+                open_queries += 1;
+            }
+            Visited::QueryEnd => open_queries -= 1,
+            Visited::Expr(ast::Expr::Function(call))
+                if open_queries == 0 && aggregate.is_none() && call.over.is_none() =>
+            {
+                let name = call.name.0.last().and_then(|part| part.as_ident());
+                aggregate = name.filter(|name| is_aggregate(&fold(name))).cloned();
+            }
+            _ => {}
+        });
+        aggregate
     }
 }

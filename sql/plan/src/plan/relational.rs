@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use super::cte::LocalCte;
 use super::expression::Expr;
 use super::level::{AggregateCall, WindowCall};
 use super::select::{SelectPlan, SortKey, Source};
@@ -136,7 +137,14 @@ pub enum Node {
         /// UNION ALL: rows that were there before count again.
         all: bool,
     },
-    /// The last round's new rows of a [`Node::Recursive`].
+    /// A query with [local CTEs](super::cte). Only the row executor runs it.
+    With {
+        /// Each may read the earlier ones.
+        ctes: Vec<LocalCte>,
+        /// The query.
+        input: Box<Node>,
+    },
+    /// The last round's new rows of a [`Node::Recursive`], or the rows of a CTE of a [`Node::With`].
     Work {
         /// Whose.
         id: usize,
@@ -280,6 +288,7 @@ impl Node {
             Node::Filter { input, .. }
             | Node::Distinct { input, on: None }
             | Node::Sort { input, .. }
+            | Node::With { input, .. }
             | Node::Limit { input, .. } => input.types(),
             Node::Distinct { input, on: Some((on, _)) } => input.types().split_off(*on),
             Node::Project { output, .. } => output.iter().map(|(_, ty)| ty.clone()).collect(),
@@ -326,7 +335,28 @@ impl Node {
                 vec![left, right]
             }
             Node::Recursive { first, step, .. } => vec![first, step],
+            Node::With { ctes, input } => ctes.iter().map(|cte| &cte.query).chain([&**input]).collect(),
         }
+    }
+
+    /// Whether `test` holds for a subquery in the expressions of the operator itself.
+    pub(super) fn any_subquery(&self, test: &mut dyn FnMut(&Node) -> bool) -> bool {
+        let mut found = false;
+        for expr in self.own_expressions() {
+            expr.walk(&mut |part| found = found || matches!(part, Expr::Subquery(it) if test(&it.plan)));
+        }
+        found
+    }
+
+    /// Whether `test` holds for an operator of the tree or of its subqueries.
+    pub(super) fn contains(&self, test: fn(&Node) -> bool) -> bool {
+        let mut below = |node: &Node| stacker::maybe_grow(256 << 10, 2 << 20, || node.contains(test));
+        test(self) || self.any_subquery(&mut below) || self.inputs().into_iter().any(below)
+    }
+
+    /// Moves the tree out, for a caller that puts another in its place.
+    pub(super) fn take(&mut self) -> Node {
+        std::mem::replace(self, Node::Work { id: usize::MAX, types: Vec::new() })
     }
 
     /// Its inputs.
@@ -345,6 +375,7 @@ impl Node {
                 vec![left, right]
             }
             Node::Recursive { first, step, .. } => vec![first, step],
+            Node::With { ctes, input } => ctes.iter_mut().map(|cte| &mut cte.query).chain([&mut **input]).collect(),
         }
     }
 
@@ -377,6 +408,7 @@ impl Node {
             | Node::Sort { .. }
             | Node::Set { .. }
             | Node::Recursive { .. }
+            | Node::With { .. }
             | Node::Work { .. } => Vec::new(),
             Node::Filter { conditions, .. } => conditions.iter().collect(),
             Node::Project { output, .. } | Node::Expand { arrays: output, .. } => {

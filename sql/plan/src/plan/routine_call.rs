@@ -29,7 +29,8 @@ pub enum Callee {
     Domain(DomainCheck),
     /// An uncorrelated subquery that calls routines. It runs when its value is first needed.
     Subquery {
-        /// The lazy slots to fill, in order. The last has the value.
+        /// The lazy slots to fill, in order. The last has the value. Empty where it stands for the calls in a
+        /// materialized CTE.
         slots: Vec<usize>,
         /// Whether it may run a VOLATILE routine.
         has_effects: bool,
@@ -108,6 +109,11 @@ pub trait Calls {
     fn has_effects(&self) -> bool {
         self.any_call(Callee::has_effects)
     }
+
+    /// Whether a restart could repeat such a call. Materialized CTEs keep their rows across a restart.
+    fn repeats_effects(&self) -> bool {
+        self.any_call(|it| it.has_effects() && !matches!(it, Callee::Subquery { slots, .. } if slots.is_empty()))
+    }
 }
 
 fn any<'a, T: Calls + 'a>(parts: impl IntoIterator<Item = &'a T>, test: fn(&Callee) -> bool) -> bool {
@@ -166,6 +172,10 @@ impl Calls for SelectPlan {
                 Source::Table(access) => any(&access.policies, test),
                 Source::Values(rows) => any(rows.iter().flatten(), test),
                 Source::Subquery(plan, _) => any([&**plan], test),
+                Source::Cte(scan) => {
+                    scan.header.has_calls
+                        && test(&Callee::Subquery { slots: Vec::new(), has_effects: scan.header.has_effects })
+                }
                 Source::Locked(locked) => locked.rows.any_call(test),
                 Source::Relational(node) => node.any_call(test),
                 Source::Operator(operator) => {

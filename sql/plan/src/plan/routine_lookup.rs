@@ -12,6 +12,7 @@ use super::domains::Declaration;
 use super::expression::Expr;
 use super::name_scope::Clause;
 use super::routine_call::{Callee, RoutineCall};
+use super::text_results::or_with_text_results;
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, Routine, RoutineParameter, SignatureType};
@@ -377,7 +378,7 @@ impl Binder<'_> {
         let (was_stored, readings) = (std::mem::replace(&mut self.binds_stored_text, true), self.readings.take());
         let bound = parse_expression(text).and_then(|mut parsed| {
             self.pin_relations(&mut parsed);
-            self.within(Clause::Default.seeing(0..0), |binder| binder.expression(&parsed))
+            self.within(Clause::Default.seeing(0..0), |binder| or_with_text_results(|| binder.expression(&parsed)))
         });
         (self.binds_stored_text, self.readings) = (was_stored, readings);
         bound.map(|value| Typed { at: None, ..value }).map_err(|mut error| {

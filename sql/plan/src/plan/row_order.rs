@@ -8,6 +8,7 @@ use super::expression::Expr;
 use super::level::WindowCall;
 use super::relational::{Frame, FrameUnit, Node, SetKind, WindowFunction};
 use super::select::{SelectPlan, SortKey, Source};
+use crate::answer::Column;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -17,6 +18,27 @@ impl Node {
     pub fn expose_sort_keys(&mut self) -> Vec<SortKey> {
         let is_correlated = self.refers_outside();
         expose(self, is_correlated)
+    }
+
+    fn is_sorted(&self) -> bool {
+        match self {
+            Node::Filter { input, .. } | Node::Limit { input, .. } | Node::Project { input, .. } => input.is_sorted(),
+            Node::Rows(plan) => plan.is_sorted(),
+            other => matches!(other, Node::Sort { .. }),
+        }
+    }
+}
+
+impl SelectPlan {
+    /// Whether an ORDER BY decides the order of a bound query's rows.
+    pub(super) fn is_sorted(&self) -> bool {
+        match &self.source {
+            _ if !self.streams() => !self.order_by.is_empty(),
+            Source::Relational(node) => node.is_sorted(),
+            Source::Subquery(inner, _) => inner.is_sorted(),
+            Source::Cte(scan) => scan.header.is_sorted,
+            _ => false,
+        }
     }
 }
 
@@ -39,6 +61,9 @@ fn expose(node: &mut Node, is_correlated: bool) -> Vec<SortKey> {
             };
             keys.into_iter().map(|key| SortKey { place: projected(key.place), ..key }).collect()
         }
+        Node::Rows(plan) if plan.streams() && plan.is_sorted() && matches!(plan.source, Source::Cte(_)) => {
+            number_cte_rows(plan)
+        }
         Node::Rows(plan) if is_correlated && is_ordered(plan) => sort_with(node, number_rows),
         Node::Set { kind: SetKind::Union, all: true, .. } if is_correlated => sort_with(node, number_branches),
         _ => Vec::new(),
@@ -47,7 +72,7 @@ fn expose(node: &mut Node, is_correlated: bool) -> Vec<SortKey> {
 
 /// Replaces `node` with a sort of what `add_keys` makes of it. A later search for keys stops at that sort.
 fn sort_with(node: &mut Node, add_keys: fn(Node) -> (Node, Vec<SortKey>)) -> Vec<SortKey> {
-    let (input, keys) = add_keys(std::mem::replace(node, Node::Work { id: usize::MAX, types: Vec::new() }));
+    let (input, keys) = add_keys(node.take());
     *node = Node::Sort { input: Box::new(input), keys: keys.clone() };
     keys
 }
@@ -66,6 +91,16 @@ fn is_ordered(plan: &SelectPlan) -> bool {
 
 fn ascending(place: usize) -> SortKey {
     SortKey { place, descending: false, nulls_first: false }
+}
+
+/// A materialized CTE does not keep its sort keys, but its scan can number the rows.
+fn number_cte_rows(plan: &mut SelectPlan) -> Vec<SortKey> {
+    let Source::Cte(scan) = &mut plan.source else { return Vec::new() };
+    let place = plan.columns.len();
+    plan.output.insert(place, Expr::Column(scan.columns().len()));
+    plan.columns = plan.columns.iter().cloned().chain([Column::plain("ordinality", Type::Int64)]).collect();
+    scan.read([scan.header.columns.len()]);
+    vec![ascending(place)]
 }
 
 fn number_rows(leaf: Node) -> (Node, Vec<SortKey>) {

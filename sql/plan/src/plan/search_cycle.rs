@@ -11,6 +11,7 @@ use super::select::SelectPlan;
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
 use crate::parse::cte_clauses::{Cycle, SearchAndCycle};
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{Statement, fold, parse};
 
 /// The column number of an added column in the work table. `*` skips it there.
@@ -113,7 +114,7 @@ pub(super) fn carrying_step(
     if matches!(union.first, SetExpr::SetOperation { .. }) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message("left side of the UNION must be a SELECT")));
     }
-    let mut step = union.step.clone();
+    let mut step = union.step.deep_copy();
     let is_shadowed = matches!(&step, SetExpr::Query(query)
         if query.with.iter().flat_map(|with| &with.cte_tables).any(|cte| fold(&cte.alias.name) == name));
     let SetExpr::Select(select) = without_parentheses(&mut step) else {

@@ -25,6 +25,7 @@ use crate::answer::Column;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
 use crate::types::Type;
 use crate::value::Value;
@@ -72,6 +73,8 @@ pub enum Source {
     Table(Box<Access>),
     /// Rows that were worked out before the first row, from the slot with this number.
     Kept(usize),
+    /// A materialized CTE.
+    Cte(super::cte::CteScan),
     /// A table of the system, with the columns wanted.
     Virtual(VirtualTable, Vec<usize>),
     /// A subquery, with the columns wanted.
@@ -144,10 +147,8 @@ impl Binder<'_> {
     pub fn query(&mut self, query: &ast::Query) -> Result<SelectPlan, Error> {
         refuse_clauses(query)?;
         let visible = self.with.len();
-        if let Some(with) = &query.with {
-            self.bind_with(with, Some(query))?;
-        }
-        let plan = self.query_body(query);
+        self.bind_ctes_of(query)?;
+        let plan = self.query_body(query).map(|plan| self.end_with(visible, plan));
         self.with.truncate(visible);
         plan
     }
@@ -188,7 +189,7 @@ impl Binder<'_> {
             SetExpr::SetOperation { .. } => self.deeper(|binder| binder.set_operation(body)),
             SetExpr::Query(inner) => self.query(inner),
             other => {
-                let query = bare_query(other.clone());
+                let query = bare_query(other.deep_copy());
                 refuse_clauses(&query)?;
                 self.query_body(&query)
             }
@@ -271,6 +272,8 @@ impl Binder<'_> {
         let grouping = self.grouping(keys, &mut having, &mut output, &mut windows, &mut sets)?;
         let grouped_relationally = grouping.as_ref().is_some_and(|grouping| {
             grouping.sets.is_some()
+                || (matches!(&sources[..], [Source::Cte(scan)] if scan.header.is_sorted)
+                    && grouping.aggregates.iter().any(AggregateCall::inherits_order))
                 || grouping.keys.iter().any(Expr::is_relational)
                 || grouping.aggregates.iter().any(AggregateCall::is_relational)
         });
@@ -327,6 +330,7 @@ impl Binder<'_> {
         match &mut source {
             Source::Table(access) => **access = Access { lock, ..access.clone().wanting(used) },
             Source::Virtual(_, wanted) | Source::Subquery(_, wanted) => *wanted = used,
+            Source::Cte(scan) => scan.read(used),
             _ => {}
         }
         if lock.is_some() && limit.is_some() && !order_by.is_empty() {

@@ -28,18 +28,21 @@ pub(super) struct Stages {
     pub(super) ties: Vec<usize>,
 }
 
+impl AggregateCall {
+    pub(super) fn inherits_order(&self) -> bool {
+        matches!(self.function.name.as_str(), "string_agg" | "array_agg") && self.order_by.is_empty() && !self.distinct
+    }
+}
+
 /// Gives aggregates that depend on an order, and have none of their own, that of a subquery in FROM: the engine keeps none below a grouping.
 fn inherit_order(input: &mut Node, aggregates: &mut [AggregateCall]) {
-    let inherits = |call: &AggregateCall| {
-        matches!(call.function.name.as_str(), "string_agg" | "array_agg") && call.order_by.is_empty() && !call.distinct
-    };
-    if !aggregates.iter().any(inherits) {
+    if !aggregates.iter().any(AggregateCall::inherits_order) {
         return;
     }
     let keys = input.expose_sort_keys();
     let types = input.types();
     let key = |key: &SortKey| (Expr::Column(key.place), types[key.place].clone(), key.descending, key.nulls_first);
-    for call in aggregates.iter_mut().filter(|call| inherits(call)) {
+    for call in aggregates.iter_mut().filter(|call| call.inherits_order()) {
         call.order_by = keys.iter().map(key).collect();
     }
 }

@@ -6,14 +6,16 @@ use bytes::Bytes;
 
 use super::access::codec;
 use super::binder::{Binder, Typed};
+use super::corrections::routine_correction;
 use super::expression::{Comparison, Expr, Scope};
 use super::level::{Level, Relation};
 use super::name_scope::Clause;
 use super::partitions::{PartitionConstraint, Routing};
+use super::text_results::or_with_text_results;
 use super::triggers::BoundTriggers;
 use crate::cast::{Cast, CastContext};
 use crate::catalog::{Column, Index, Table, entry_value};
-use crate::corrections::Semantics;
+use crate::corrections::{Correction, Semantics};
 use crate::error::{Error, SqlState};
 use crate::format::{DateOrder, FormatSettings, IntervalStyle, decode_text, to_text};
 use crate::functions::Volatility;
@@ -65,6 +67,8 @@ pub struct BoundIndex {
     pub predicate: Option<Expr>,
     /// Of the columns of INCLUDE, if it has any.
     pub included: Option<RowCodec>,
+    /// A correction that may change the result of a routine that it calls.
+    pub(super) routine_correction: Option<Correction>,
 }
 
 /// A row or an entry as it is stored.
@@ -189,7 +193,7 @@ impl<'a> Binder<'a> {
     pub fn stored(&mut self, text: &str) -> Result<Typed, Error> {
         let mut parsed = parse_expression(text)?;
         self.pin_relations(&mut parsed);
-        let typed = self.expression(&parsed)?;
+        let typed = or_with_text_results(|| self.expression(&parsed))?;
         if self.readings.is_some() {
             self.require_level_to_store(
                 typed.expr.feature_level().max(typed.ty.feature_level()),
@@ -219,7 +223,7 @@ impl<'a> Binder<'a> {
         index.semantics.apply(|| self.bind_index(table, index))
     }
 
-    fn bind_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
+    pub(super) fn bind_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
         let keys = index.keys.iter().map(|part| match &part.indexed {
             Indexed::Column(id) => Ok(Expr::Column(table.position(*id))),
             Indexed::Expression(text) => {
@@ -232,14 +236,16 @@ impl<'a> Binder<'a> {
                 }
             }
         });
+        let keys = keys.collect::<Result<Vec<_>, Error>>()?;
+        let predicate =
+            index.predicate.as_ref().map(|text| self.over(table, Clause::Index).stored_condition(text)).transpose()?;
+        let correction =
+            keys.iter().chain(&predicate).find_map(|expr| routine_correction(self.catalog, index.semantics, expr));
         Ok(BoundIndex {
             index: index.clone(),
-            keys: keys.collect::<Result<_, Error>>()?,
-            predicate: index
-                .predicate
-                .as_ref()
-                .map(|text| self.over(table, Clause::Index).stored_condition(text))
-                .transpose()?,
+            keys,
+            predicate,
+            routine_correction: correction,
             included: (!index.include.is_empty())
                 .then(|| RowCodec::new(index.include.iter().map(|id| table.layout[*id].clone()))),
         })

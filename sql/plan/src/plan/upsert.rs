@@ -114,7 +114,13 @@ impl Binder<'_> {
         );
         let within = |some: &[Expr], all: &[Expr]| some.iter().all(|key| all.iter().any(|other| same(key, other)));
         indexes.retain(|index| {
-            within(&keys, &index.keys) && within(&index.keys, &keys) && implies(&given, &index.predicate)
+            let fits = |index: &BoundIndex| {
+                within(&keys, &index.keys) && within(&index.keys, &keys) && implies(&given, &index.predicate)
+            };
+            // An outdated index is bound with its own semantics, and its definition still selects it.
+            fits(index)
+                || (index.outdated_by(table).is_some()
+                    && self.bind_index(table, &index.index).is_ok_and(|it| fits(&it)))
         });
         Ok(keys.iter().chain(&given).flat_map(Expr::columns).collect())
     }

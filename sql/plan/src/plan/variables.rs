@@ -18,6 +18,7 @@ use crate::answer::Column;
 use crate::catalog::Address;
 use crate::error::{Error, SqlState};
 pub use crate::parse::plpgsql::VariableConflict;
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{Insert, TableName, fold};
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -272,7 +273,7 @@ impl<'a> Binder<'a> {
         if !values.rows.iter().any(|row| row.content.iter().any(is_wildcard)) {
             return Ok(None);
         }
-        let (mut insert, mut values) = (insert.clone(), values.clone());
+        let (mut insert, mut values) = (insert.deep_copy(), values.deep_copy());
         for row in &mut values.rows {
             for item in std::mem::take(&mut row.content) {
                 let fields =

@@ -61,7 +61,7 @@ pub(super) struct ViewState {
 impl Binder<'_> {
     /// 54001 if one more view, or policy with a subquery, is too many.
     pub(super) fn count_expansion(&mut self) -> Result<(), Error> {
-        crate::cancel::check_interrupt()?;
+        super::limits::check_limits()?;
         self.views.expansions += 1;
         if self.views.open.len() < MAX_DEPTH && self.views.expansions <= MAX_EXPANSIONS {
             return Ok(());

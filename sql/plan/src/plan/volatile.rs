@@ -1,17 +1,15 @@
-//! Relations whose rows may be different each time they are read, as those with `random()` in them.
+//! Relations whose rows may be different each time they are read.
 //!
-//! SQL reads such a relation once, and everything that names it sees the same rows. A CTE is inlined wherever it is named,
-//! so a volatile one that is named more than once is read before the first row of the statement and kept in memory.
+//! A *volatile* one calls functions such as `random()`, or locks rows. Another may have a *choice*, as LIMIT has among
+//! ties, which depends on its plan and on the order in which rows arrive.
 
-use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
-use super::init_calls::Timing;
-use super::joins::rows;
+use super::level::AggregateCall;
 use super::operator::{NestedLoop, Operator, Subplans};
 use super::relational::Node;
-use super::routine_call::Calls as _;
 use super::select::{SelectPlan, Source};
 use crate::error::Error;
+use crate::types::Type;
 
 impl SelectPlan {
     /// Whether its rows may be different each time.
@@ -20,6 +18,7 @@ impl SelectPlan {
             Source::OneRow | Source::Virtual(..) | Source::Kept(_) => false,
             Source::Table(access) => access.lock.is_some() || access.policies.iter().any(is_volatile),
             Source::Locked(_) => true,
+            Source::Cte(scan) => scan.is_lazy,
             Source::Values(rows) => rows.iter().flatten().any(Expr::is_volatile),
             Source::Series(series) => [&series.start, &series.stop, &series.step].iter().any(|expr| expr.is_volatile()),
             Source::Unnest(array, _) => array.is_volatile(),
@@ -34,9 +33,50 @@ impl SelectPlan {
         let limits = self.limit.iter().chain(&self.offset);
         source || grouped || self.output.iter().chain(&self.filter).chain(limits).any(Expr::is_volatile)
     }
+
+    /// Whether the query itself has FOR UPDATE or FOR SHARE.
+    pub(super) fn locks_rows(&self) -> bool {
+        match &self.source {
+            Source::Table(access) => access.lock.is_some(),
+            other => matches!(other, Source::Locked(_)),
+        }
+    }
+
+    fn has_choice(&self) -> bool {
+        skips_rows(self.limit.as_ref(), self.offset.as_ref())
+            || self.grouping.iter().flat_map(|grouping| &grouping.aggregates).any(AggregateCall::depends_on_order)
+            || match &self.source {
+                Source::Subquery(inner, _) => inner.has_choice(),
+                Source::Relational(node) => node.contains(Node::has_choice),
+                _ => false,
+            }
+    }
+}
+
+/// Whether LIMIT and OFFSET may leave out rows.
+pub(super) fn skips_rows(limit: Option<&Expr>, offset: Option<&Expr>) -> bool {
+    let is_zero = |count: &Expr| matches!(count, Expr::Constant(count) if count.as_i64().unwrap_or(0) == 0);
+    limit.is_some() || !offset.is_none_or(is_zero)
+}
+
+impl AggregateCall {
+    /// Whether the order of its input may show in its result, if only by rounding.
+    fn depends_on_order(&self) -> bool {
+        self.function.name.ends_with("_agg") || matches!(self.function.result, Type::Float4 | Type::Float8)
+    }
 }
 
 impl Node {
+    /// Whether the operator itself may return other rows when its input comes in another order.
+    pub(super) fn has_choice(&self) -> bool {
+        match self {
+            Node::Rows(plan) => plan.has_choice(),
+            Node::Limit { limit, offset, .. } => skips_rows(limit.as_ref(), offset.as_ref()),
+            Node::Group { aggregates, .. } => aggregates.iter().any(AggregateCall::depends_on_order),
+            other => matches!(other, Node::Distinct { on: Some(_), .. } | Node::Window { .. }),
+        }
+    }
+
     /// Whether its rows may be different each time.
     pub fn is_volatile(&self) -> bool {
         let own = match self {
@@ -47,30 +87,20 @@ impl Node {
         own || self.inputs().into_iter().any(Node::is_volatile)
     }
 
-    /// Whether it reads the work table of a recursive query that is not part of it.
+    /// Whether it reads a work table or a local CTE that is defined outside it.
     pub(super) fn reads_work(&self) -> bool {
         fn reads(node: &Node, inside: &mut Vec<usize>) -> bool {
+            let around = inside.len();
             match node {
-                Node::Work { id, .. } => !inside.contains(id),
-                Node::Recursive { id, .. } => {
-                    inside.push(*id);
-                    let found = node.inputs().into_iter().any(|input| reads(input, inside));
-                    inside.pop();
-                    found
-                }
-                _ => {
-                    let subqueries = node.own_expressions().into_iter().any(|expr| {
-                        let mut found = false;
-                        expr.walk(&mut |part| {
-                            if let Expr::Subquery(subquery) = part {
-                                found |= reads(&subquery.plan, inside);
-                            }
-                        });
-                        found
-                    });
-                    subqueries || node.inputs().into_iter().any(|input| reads(input, inside))
-                }
+                Node::Work { id, .. } => return !inside.contains(id),
+                Node::Recursive { id, .. } => inside.push(*id),
+                Node::With { ctes, .. } => inside.extend(ctes.iter().map(|cte| cte.id)),
+                _ => {}
             }
+            let found = node.any_subquery(&mut |query| reads(query, inside))
+                || node.inputs().into_iter().any(|input| reads(input, inside));
+            inside.truncate(around);
+            found
         }
         reads(self, &mut Vec::new())
     }
@@ -85,37 +115,6 @@ pub(super) fn is_volatile(expr: &Expr) -> bool {
         }
     });
     found
-}
-
-impl Binder<'_> {
-    /// A query whose rows are worked out once and kept, if they may be different each time.
-    ///
-    /// # Errors
-    /// 0A000 if they depend on a row around the query, so that there is no one time to do it.
-    pub(super) fn kept(&mut self, plan: SelectPlan) -> Result<SelectPlan, Error> {
-        if !plan.is_volatile() {
-            return Ok(plan);
-        }
-        if let Source::Relational(node) = &plan.source
-            && (node.refers_outside() || node.reads_work())
-        {
-            return Err(Error::unsupported(
-                "a volatile function in a correlated or recursive subquery that is read more than once",
-                "Call the volatile function, such as random(), in an outer query, or store its results in a \
-                 table first.",
-            ));
-        }
-        let columns = plan.columns.clone();
-        let has_effects = plan.has_effects();
-        let kept = Prerequisite::Rows(Box::new(plan));
-        self.prerequisites.push(if has_effects { kept.timed(Timing::Required) } else { kept });
-        let slot = self.prerequisites.len() - 1;
-        Ok(SelectPlan {
-            output: (0..columns.len()).map(Expr::Column).collect(),
-            columns,
-            ..rows(Source::Kept(slot), Vec::new(), Vec::new())
-        })
-    }
 }
 
 impl Operator {

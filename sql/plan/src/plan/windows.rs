@@ -15,6 +15,7 @@ use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::{is_aggregate, require_comparable};
 use crate::parse::fold;
+use crate::parse::syntax::DeepCopy;
 use crate::types::Type;
 
 /// How deep named windows may refer to each other.
@@ -97,7 +98,7 @@ impl Binder<'_> {
             let error = Error::new(SqlState::WINDOWING_ERROR, format!("window \"{}\" is already defined", fold(name)));
             return Err(self.locate_at(error, self.place_of(name)));
         }
-        self.level.named_windows = definitions.to_vec();
+        self.level.named_windows = definitions.iter().map(DeepCopy::deep_copy).collect();
         Ok(())
     }
 
@@ -119,7 +120,7 @@ impl Binder<'_> {
     fn window_spec(&self, over: &WindowType) -> Result<ast::WindowSpec, Error> {
         let mut spec = match over {
             WindowType::NamedWindow(name) => return self.named_window(name, NAMES_MAX),
-            WindowType::WindowSpec(spec) => spec.clone(),
+            WindowType::WindowSpec(spec) => spec.deep_copy(),
         };
         if let Some(name) = spec.window_name.take() {
             let base = self.named_window(&name, NAMES_MAX)?;
@@ -138,8 +139,8 @@ impl Binder<'_> {
         match &definition.1 {
             NamedWindowExpr::NamedWindow(other) => self.named_window(other, depth - 1),
             NamedWindowExpr::WindowSpec(spec) => match &spec.window_name {
-                None => Ok(spec.clone()),
-                Some(base) => refined(self.named_window(base, depth - 1)?, spec.clone(), base),
+                None => Ok(spec.deep_copy()),
+                Some(base) => refined(self.named_window(base, depth - 1)?, spec.deep_copy(), base),
             },
         }
     }
@@ -253,14 +254,14 @@ impl Binder<'_> {
             WindowFunction::PercentRank | WindowFunction::CumeDist => Type::Float8,
             WindowFunction::Ntile => Type::Int32,
             _ => {
-                let value = arguments.next().expect("counted above");
-                let mut value = self.settle(value)?;
+                let mut value = arguments.next().expect("counted above");
                 let offset = arguments.next();
                 let otherwise = arguments.next();
                 if let Some(otherwise) = &otherwise {
                     let ty = common_type(name, &[value.ty.clone(), otherwise.ty.clone()])?;
                     value = Typed::new(self.coerce(value, &ty, CastContext::Implicit)?, ty);
                 }
+                let value = self.settle(value)?;
                 let ty = value.ty.clone();
                 bound.push(value.expr);
                 if let Some(offset) = offset {
@@ -427,7 +428,7 @@ fn refined(base: ast::WindowSpec, spec: ast::WindowSpec, name: &ast::Ident) -> R
     Ok(ast::WindowSpec {
         window_name: None,
         // The list of `spec` holds at most the marker for EXCLUDE.
-        partition_by: [spec.partition_by, base.partition_by].concat(),
+        partition_by: spec.partition_by.into_iter().chain(base.partition_by).collect(),
         order_by,
         window_frame: spec.window_frame,
     })

@@ -1,18 +1,26 @@
 //! WITH and the set operations.
 //!
-//! A query of WITH is planned where it is written and put in wherever it is named; within one snapshot both ways give the same rows. Where they would
-//! not, since it calls a volatile function, its rows are kept ([`super::volatile`]).
+//! A CTE is bound once, where it is written. A reference then gets a copy of its plan, or reads its rows if it is
+//! [materialized](materialization).
 
+mod materialization;
+
+use materialization::BoundCte;
+pub(super) use materialization::{InlinedCopies, WithOwner};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
 use super::binder::{Binder, Prerequisite};
 use super::collation::Collation;
+use super::cte::LocalCte;
 use super::expression::Expr;
 use super::level::Relation;
+use super::limits::{admit_copy, held_bytes};
 use super::recursion::RecursiveUnion;
+use super::recursion::counts::reference_counts;
 use super::relational::{Node, SetKind};
 use super::search_cycle::{UNEXPANDED, carrying_step};
 use super::select::{SelectPlan, Source};
+use super::untyped::UntypedColumns;
 use crate::answer::Column;
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
@@ -25,7 +33,12 @@ use crate::types::Type;
 pub(super) struct WithQuery {
     name: String,
     columns: Vec<Column>,
-    plan: SelectPlan,
+    /// Each reference gets a copy.
+    source: Source,
+    /// The size of the other CTEs that are inlined in `source`.
+    copied_bytes: usize,
+    /// The query behind `source`, if it is a local CTE.
+    local: Option<LocalCte>,
     /// How many levels were around it where it was planned.
     levels: usize,
     /// Of its name in the text.
@@ -35,10 +48,10 @@ pub(super) struct WithQuery {
 }
 
 impl Binder<'_> {
-    /// Plans the queries of `query`'s WITH, or of one before a row change; their names are visible until the caller drops them.
-    pub(super) fn bind_with(&mut self, with: &ast::With, query: Option<&ast::Query>) -> Result<(), Error> {
+    /// Binds the CTEs of a WITH clause. Their names are visible until [`Binder::end_with`].
+    pub(super) fn bind_with(&mut self, with: &ast::With, owner: WithOwner<'_>) -> Result<(), Error> {
         let (begin, is_top_level) = (self.with.len(), std::mem::take(&mut self.is_top_level));
-        let order = self.cte_order(with)?;
+        let (order, references) = (self.cte_order(with)?, reference_counts(with, owner));
         for (n, table) in order.iter().map(|index| &with.cte_tables[*index]).enumerate() {
             if SearchAndCycle::of(table).is_some() {
                 continue;
@@ -62,47 +75,35 @@ impl Binder<'_> {
                 continue;
             }
             let union = if with.recursive { self.recursive_union(table)? } else { None };
-            let query = match union {
+            let (earlier, is_recursive) = (self.inlined, union.is_some());
+            let (columns, plan) = match union {
                 Some(union) => {
                     let visible = self.with.len();
-                    union.with.map_or(Ok(()), |inner| self.bind_with(inner, None))?;
-                    let recursive = self.recursive(&name, table, &union, clauses.as_ref(), query)?;
-                    self.with.truncate(visible);
-                    recursive
+                    union.with_owner.map_or(Ok(()), |inner| self.bind_ctes_of(inner))?;
+                    let plan = self.recursive(&name, table, &union, clauses.as_ref())?;
+                    (plan.columns.to_vec(), self.end_with(visible, plan))
                 }
                 None => {
-                    let mut plan = self.deeper(|binder| binder.query(&table.query))?;
-                    // The step of a recursive query reads it again each time.
-                    let later = order[n + 1..].iter().map(|index| &with.cte_tables[*index]);
-                    let in_step =
-                        with.recursive && later.map(|later| mentions(&later.query, &name)).any(|count| count > 0);
-                    // So does a correlated subquery.
-                    let is_correlated =
-                        matches!(&plan.source, Source::Relational(node) if node.refers_outside() || node.reads_work());
-                    let is_read_once = |query: &ast::Query| match mentions(query, &name) {
-                        1 => is_correlated || is_in_from(query, &name),
-                        count => count == 0,
-                    };
-                    if in_step || !query.is_some_and(is_read_once) {
-                        plan = self.kept(plan)?;
-                    }
-                    if matches!(table.materialized, Some(ast::CteAsMaterialized::Materialized)) {
-                        plan = plan.fenced();
-                    }
-                    let columns = self.with_columns(&name, &table.alias, &plan.columns)?;
-                    WithQuery {
-                        name,
-                        columns,
-                        plan,
-                        levels: self.outer.len(),
-                        position: self.place_of(&table.alias.name),
-                        part: None,
-                    }
+                    let plan = self.deeper(|binder| binder.query(&table.query))?;
+                    (self.with_columns(&name, &table.alias, &plan.columns)?, plan)
                 }
             };
+            let cte =
+                BoundCte { syntax: table, columns, plan, is_recursive, references: references[order[n]], earlier };
+            let query = self.inline_or_materialize(cte, owner);
             self.with.push(query);
         }
         Ok(())
+    }
+
+    /// Binds the WITH clause of a query, if it has one.
+    pub(super) fn bind_ctes_of(&mut self, query: &ast::Query) -> Result<(), Error> {
+        query.with.as_ref().map_or(Ok(()), |with| self.bind_with(with, WithOwner::Query(query)))
+    }
+
+    fn named_rows(&self, name: String, columns: Vec<Column>, source: Source) -> WithQuery {
+        let levels = self.outer.len();
+        WithQuery { name, columns, source, copied_bytes: 0, local: None, levels, position: None, part: None }
     }
 
     fn modifying_cte(
@@ -125,7 +126,7 @@ impl Binder<'_> {
         let returned = returned.unwrap_or_default();
         let columns = self.with_columns(&name, &cte.alias, &returned)?;
         let plan = SelectPlan::of_slot(slot, returned);
-        Ok(WithQuery { name, columns, plan, levels: 0, position, part: Some(slot) })
+        Ok(WithQuery { position, part: Some(slot), ..self.named_rows(name, columns, plan.into_source()) })
     }
 
     fn with_columns(&self, name: &str, alias: &ast::TableAlias, columns: &[Column]) -> Result<Vec<Column>, Error> {
@@ -152,8 +153,7 @@ impl Binder<'_> {
         table: &ast::Cte,
         union: &RecursiveUnion<'_>,
         clauses: Option<&SearchAndCycle>,
-        around: Option<&ast::Query>,
-    ) -> Result<WithQuery, Error> {
+    ) -> Result<SelectPlan, Error> {
         let all = is_all(union.quantifier)?;
         let carrying = clauses.map(|clauses| carrying_step(clauses, name, union)).transpose()?;
         let mut first = self.arm(union.first)?;
@@ -164,19 +164,13 @@ impl Binder<'_> {
         let types: Vec<Type> = columns.iter().map(|column| column.ty.clone()).collect();
         self.recursions += 1;
         let id = self.recursions;
-        let work = SelectPlan::of_node(Node::Work { id, types: types.clone() }, columns.clone().into());
-        self.with.push(WithQuery {
-            name: name.to_owned(),
-            columns: Self::work_columns(clauses, &columns),
-            plan: work,
-            levels: self.outer.len(),
-            position: self.place_of(&table.alias.name),
-            part: None,
-        });
+        let work = Source::Relational(Box::new(Node::Work { id, types: types.clone() }));
+        let work = self.named_rows(name.to_owned(), Self::work_columns(clauses, &columns), work);
+        self.with.push(WithQuery { position: self.place_of(&table.alias.name), ..work });
         let earlier = self.prerequisites.len();
         let step = self.arm(carrying.as_ref().unwrap_or(union.step));
         self.with.pop();
-        let step = step?;
+        let (step, untyped) = (step?, self.take_untyped());
         if self.prerequisites[earlier..].iter().any(reads_work_table) {
             let feature = "a subquery that reads a recursive query's own rows through another WITH query";
             return Err(Error::unsupported(feature, "Use a join instead of the subquery."));
@@ -184,7 +178,7 @@ impl Binder<'_> {
         if step.columns.len() != types.len() {
             return Err(Error::syntax("each UNION query must have the same number of columns"));
         }
-        for (n, (column, ty)) in step.columns.iter().zip(&types).enumerate() {
+        for (n, (column, ty)) in step.columns.iter().zip(&types).enumerate().filter(|(n, _)| !untyped.contains_key(n)) {
             let common = common_type("UNION", &[ty.clone(), column.ty.clone()])?;
             // Other mixtures of modifiers, which PostgreSQL refuses too, stay accepted.
             let is_wider = column.ty.same_base(ty) && (0..column.ty.modifier()).contains(&ty.modifier());
@@ -199,25 +193,13 @@ impl Binder<'_> {
                     .with_hint("Cast the output of the non-recursive term to the correct type."));
             }
         }
-        let mut step = self.converted(step, &types, &[])?;
+        let mut step = self.converted(step, &types, &untyped)?;
         if let Some(clauses) = clauses {
             let carried = SelectPlan::of_node(step, columns.clone().into());
             step = self.step_with_added(clauses, carried, &columns)?.into_node();
         }
         let node = Node::Recursive { id, first: Box::new(first.into_node()), step: Box::new(step), all };
-        let mut plan = SelectPlan::of_node(node, columns.clone().into());
-        // It names itself once.
-        if around.is_none_or(|around| mentions(around, name) > 2) {
-            plan = self.kept(plan)?;
-        }
-        Ok(WithQuery {
-            name: name.to_owned(),
-            columns,
-            plan,
-            levels: self.outer.len(),
-            position: self.place_of(&table.alias.name),
-            part: None,
-        })
+        Ok(SelectPlan::of_node(node, columns.into()))
     }
 
     /// Makes a CTE look as it does to its recursive term. Returns the CTEs as they were.
@@ -237,8 +219,7 @@ impl Binder<'_> {
         columns: &[Column],
         bind: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let (name, columns, levels) = (name.to_owned(), columns.to_vec(), self.outer.len());
-        self.with.push(WithQuery { name, columns, plan, levels, position: None, part: None });
+        self.with.push(self.named_rows(name.to_owned(), columns.to_vec(), plan.into_source()));
         let bound = bind(self);
         self.with.pop();
         bound
@@ -262,7 +243,11 @@ impl Binder<'_> {
         {
             column.number = UNEXPANDED;
         }
-        let mut source = query.plan.clone().into_source();
+        admit_copy(query.copied_bytes)?;
+        let before = held_bytes();
+        let mut source = query.source.clone();
+        self.inlined.bytes += held_bytes().saturating_sub(before);
+        self.inlined.count += usize::from(!matches!(source, Source::Cte(_)));
         if let Source::Relational(node) = &mut source
             && self.outer.len() > query.levels
         {
@@ -286,16 +271,16 @@ impl Binder<'_> {
         };
         let all = is_all(*set_quantifier)?;
         let left = self.arm(left)?;
-        let untyped_left = std::mem::take(&mut self.untyped);
+        let untyped_left = self.take_untyped();
         let right = self.arm(right)?;
-        let untyped_right = std::mem::take(&mut self.untyped);
+        let untyped_right = self.take_untyped();
         if left.columns.len() != right.columns.len() {
             return Err(Error::syntax(format!("each {word} query must have the same number of columns")));
         }
         let mut types = Vec::with_capacity(left.columns.len());
         for (n, (a, b)) in left.columns.iter().zip(right.columns.iter()).enumerate() {
-            let ty = |column: &Column, untyped: &[usize]| {
-                if untyped.contains(&n) { Type::Unknown } else { column.ty.clone() }
+            let ty = |column: &Column, untyped: &UntypedColumns| {
+                if untyped.contains_key(&n) { Type::Unknown } else { column.ty.clone() }
             };
             types.push(common_type(word, &[ty(a, &untyped_left), ty(b, &untyped_right)])?);
         }
@@ -313,11 +298,12 @@ impl Binder<'_> {
     }
 
     /// A query's rows with columns of these types; what is `untyped` is read as a literal of its new type.
-    fn converted(&mut self, plan: SelectPlan, types: &[Type], untyped: &[usize]) -> Result<Node, Error> {
+    fn converted(&mut self, plan: SelectPlan, types: &[Type], untyped: &UntypedColumns) -> Result<Node, Error> {
+        self.type_untyped(untyped, types)?;
         let mut output = Vec::with_capacity(types.len());
         let mut changed = false;
         for (n, (column, target)) in plan.columns.iter().zip(types).enumerate() {
-            let from = if untyped.contains(&n) { Type::Unknown } else { column.ty.clone() };
+            let from = if untyped.contains_key(&n) { Type::Unknown } else { column.ty.clone() };
             let cast = resolve_cast(&from, target, CastContext::Implicit)?;
             changed |= column.ty != *target;
             let expr = Expr::Column(n);
@@ -348,40 +334,5 @@ fn is_all(quantifier: SetQuantifier) -> Result<bool, Error> {
         SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName => {
             Err(Error::syntax("syntax error at or near \"BY\""))
         }
-    }
-}
-
-/// How often a query names a relation so.
-fn mentions(query: &ast::Query, name: &str) -> usize {
-    let mut found = 0;
-    let visited: std::ops::ControlFlow<()> = ast::visit_relations(query, |relation| {
-        let only = relation.0.first().and_then(|part| part.as_ident()).filter(|_| relation.0.len() == 1);
-        found += usize::from(only.is_some_and(|ident| fold(ident) == name));
-        std::ops::ControlFlow::Continue(())
-    });
-    debug_assert!(visited.is_continue());
-    found
-}
-
-/// Whether the FROM clause of `query` itself names the relation.
-fn is_in_from(query: &ast::Query, name: &str) -> bool {
-    let SetExpr::Select(select) = &*query.body else { return false };
-    let mut factors =
-        select.from.iter().flat_map(|item| item.joins.iter().map(|join| &join.relation).chain([&item.relation]));
-    factors.any(|factor| {
-        let ast::TableFactor::Table { name: written, .. } = factor else { return false };
-        matches!(&written.0[..], [ast::ObjectNamePart::Identifier(ident)] if fold(ident) == name)
-    })
-}
-
-impl SelectPlan {
-    /// The same query with OFFSET 0, below which the optimizer moves no condition.
-    fn fenced(mut self) -> SelectPlan {
-        let offset = Some(Expr::Constant(crate::value::Value::Int64(0)));
-        if let Source::Relational(input) = self.source {
-            return SelectPlan::of_node(Node::Limit { input, limit: None, offset, ties: Vec::new() }, self.columns);
-        }
-        self.offset = self.offset.or(offset);
-        self
     }
 }

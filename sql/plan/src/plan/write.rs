@@ -20,6 +20,7 @@ use super::relational::Node;
 use super::row_security::WritePolicies;
 use super::select::{SelectPlan, Source, conjunction, null};
 use super::target::Target;
+use super::text_results::or_with_text_results;
 use super::upsert::Upsert;
 use super::values::{InsertRows, too_few_values, too_many_values};
 use super::views::RowCheck;
@@ -275,7 +276,11 @@ impl Binder<'_> {
         if let (SetExpr::Values(values), true) = (&*query.body, plain) {
             return Ok(InsertSource::Rows(self.insert_rows(values, table, targets, explicit, overriding)?));
         }
-        if let SetExpr::Select(select) = &*query.body {
+        let mut body = &*query.body;
+        while let SetExpr::Query(inner) = body {
+            body = &inner.body;
+        }
+        if let SetExpr::Select(select) = body {
             self.type_parameters(&select.projection, targets)?;
         }
         let plan = self.query(query)?;
@@ -337,7 +342,8 @@ impl Binder<'_> {
         let mut parsed = parse_expression(text)?;
         self.pin_relations(&mut parsed);
         let before = self.prerequisites.len();
-        let typed = self.within(Clause::Default.seeing(0..0), |binder| binder.expression(&parsed));
+        let typed =
+            self.within(Clause::Default.seeing(0..0), |binder| or_with_text_results(|| binder.expression(&parsed)));
         let bound = typed.and_then(|typed| {
             if matches!(typed.expr, Expr::Parameter(_)) || self.prerequisites.len() > before {
                 return Err(Error::unsupported("a subquery or parameter in a DEFAULT expression", ""));

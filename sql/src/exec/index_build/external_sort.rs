@@ -16,7 +16,7 @@ use quorate_budget::aside;
 use super::sorted_run::{CHUNK_BYTES, CHUNK_RECORDS, SortedRun, run_bytes};
 use crate::error::Error;
 use crate::exec::StatementContext;
-use crate::exec::relational::{Engine, SpillFile};
+use crate::exec::relational::{Engine, SpillFile, SpillPurpose};
 use crate::plan::target::Record;
 use crate::storage::Placement;
 
@@ -153,7 +153,7 @@ impl Pass {
         records.iter().for_each(|record| encode(record, &mut bytes));
         aside(|| match &mut self.file {
             Some(file) => file.append(&bytes),
-            None => self.file.insert(engine.spill_file()?).append(&bytes),
+            None => self.file.insert(engine.spill_file(SpillPurpose::BulkLoad)?).append(&bytes),
         })?;
         if let Some(run) = self.spilled.last_mut() {
             run.unread.end += bytes.len() as u64;
@@ -279,7 +279,7 @@ mod tests {
             NoEngine.start(node, run)
         }
 
-        fn spill_file(&self) -> Result<Box<dyn SpillFile>, Error> {
+        fn spill_file(&self, _: SpillPurpose) -> Result<Box<dyn SpillFile>, Error> {
             Ok(Box::new(File(self.clone(), Vec::new())))
         }
     }

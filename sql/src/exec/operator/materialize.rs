@@ -1,11 +1,12 @@
 //! Keeping the rows of an uncorrelated plan for all runs of a correlated one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::row_table::RowTable;
 use super::{Output, Pulled};
 use crate::error::Error;
+use crate::exec::cte::StatementCtes;
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, memory};
 use crate::plan::expression::Expr;
@@ -15,13 +16,17 @@ use crate::value::Value;
 /// An input is given up at this many times `work_memory`. Reading it again for every row is the last resort.
 const WORK_MEMORIES_MAX: usize = 4;
 
-/// The kept inputs of one execution, by the id of their operator.
+/// The rows that one execution keeps.
 #[derive(Default)]
-pub struct Materialized(Mutex<HashMap<usize, Arc<futures::lock::Mutex<Kept>>>>);
+pub struct Materialized {
+    /// By the id of their operator.
+    inputs: Mutex<HashMap<usize, Arc<futures::lock::Mutex<Kept>>>>,
+    pub(in crate::exec) ctes: OnceLock<StatementCtes>,
+}
 
 impl Materialized {
     pub(super) fn entry(&self, id: usize) -> Arc<futures::lock::Mutex<Kept>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default().clone()
+        self.inputs.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default().clone()
     }
 }
 
@@ -80,7 +85,7 @@ async fn table(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -
     match &*kept {
         Kept::Table(table) => return Ok(Some(table.clone())),
         Kept::TooLarge => return Ok(None),
-        Kept::Unread if plan.direct.is_some() => {
+        Kept::Unread if plan.direct.is_some() && !plan.has_choice => {
             *kept = Kept::ReadOnce;
             return Ok(None);
         }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use quorate_sql_types::error::SqlState;
+use quorate_sql_types::format::{Charset, decode_binary};
 use quorate_sql_types::types::{Extended, Field, Type, UserKind, UserType};
 use quorate_sql_types::value::Value;
 use rand::Rng;
@@ -34,4 +36,30 @@ fn vectors() {
             (0..random.random_range(0..4)).map(|_| random.random_range(-2..300).to_string()).collect();
         parse(&items.join(" "), &ty)
     });
+}
+
+#[test]
+fn records_cannot_be_nested_without_end() {
+    let check = || {
+        let around = |ty| Type::record(vec![Field::new("a", ty)]);
+        for (depth, expected) in [(20_000, None), (40_000, Some(SqlState::STATEMENT_TOO_COMPLEX))] {
+            let deep_type = (0..depth).fold(Type::Int32, |ty, _| around(ty));
+            let deep_value = (0..depth).fold(Value::Null, |value, _| Value::record(around(Type::RECORD), vec![value]));
+            for (ty, value) in [(deep_type, Value::Null), (around(Type::RECORD), deep_value)] {
+                assert_eq!(Value::bounded_record(ty, vec![value]).err().map(|error| error.code), expected);
+            }
+        }
+    };
+    std::thread::Builder::new().stack_size(64 << 20).spawn(check).unwrap().join().unwrap();
+}
+
+#[test]
+fn nested_binary_records_in_a_client_encoding_are_refused() {
+    // Each level has one field: a record that takes up all remaining bytes.
+    let levels = (0..100_000_u32).rev().flat_map(|below| [1, Type::RECORD.oid(), 12 * below + 4]);
+    let bytes = Vec::from_iter(levels.chain([0]).flat_map(u32::to_be_bytes));
+    let latin1 = Charset::named("LATIN1").unwrap().unwrap();
+    for ty in [Type::RECORD, composite(70_000, Vec::new())] {
+        assert!(latin1.decode_in_binary(&bytes, &ty).and_then(|bytes| decode_binary(&bytes, &ty)).is_err());
+    }
 }

@@ -40,6 +40,7 @@ pub(super) fn convert(
     if from.is_record() && to.is_record() {
         return convert_record(context, value.as_record()?, to, explicit);
     }
+    value.admit_text()?;
     match to {
         Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar => convert_to_text(context, value, from, to),
         Type::Char(_) => match value {

@@ -1,5 +1,6 @@
 //! Declarations of the functions that read the session and the catalog.
 
+use crate::functions::connection::{self, CLIENT, SERVER};
 use crate::functions::registry::definition::{Definition, function, typed};
 use crate::functions::sessions::{EXCLUSIVE, SESSION, SHARED, TRANSACTION};
 use crate::functions::{
@@ -61,10 +62,8 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_blocking_pids(int4) -> int4[]", sessions::blockers).volatile(),
     function("pg_stat_statements_reset() -> text", sessions::reset_statements).volatile(),
     function("pg_encoding_to_char(int4) -> name", system::encoding_to_char),
-    function("inet_server_addr() -> text", system::inet_none).stable().non_strict(),
-    function("inet_client_addr() -> text", system::inet_none).stable().non_strict(),
-    function("inet_server_port() -> int4", catalog::nothing).stable(),
-    function("inet_client_port() -> int4", catalog::nothing).stable(),
+    function("inet_server_port() -> int4", connection::port::<SERVER>).stable(),
+    function("inet_client_port() -> int4", connection::port::<CLIENT>).stable(),
     function("current_schemas(bool) -> text[]", catalog::current_schemas).reads_catalog(),
     function("to_regtype(text) -> regtype", catalog::to_type).reads_catalog(),
     function("pg_get_userbyid(oid) -> name", catalog::user_by_id).stable(),
@@ -98,15 +97,15 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_sequence_last_value(regclass, bool) -> int8", sequences::position).volatile(),
     function("pg_relation_is_publishable(regclass) -> bool", catalog::is_publishable).stable(),
     function("pg_table_size(regclass) -> int8", sizes::relation).stable(),
-    function("pg_stat_get_numscans(oid) -> int8", catalog::nothing).stable(),
+    function("pg_stat_get_numscans(oid) -> int8", catalog::scans).stable(),
     function("pg_relation_size(regclass) -> int8", sizes::relation).stable(),
     function("pg_relation_size(regclass, text) -> int8", sizes::relation).stable(),
     function("pg_total_relation_size(regclass) -> int8", sizes::total).stable(),
     function("pg_indexes_size(regclass) -> int8", sizes::indexes).stable(),
     function("pg_database_size(name) -> int8", sizes::database).stable(),
     function("pg_database_size(oid) -> int8", sizes::database).stable(),
-    function("pg_tablespace_size(name) -> int8", catalog::nothing).stable(),
-    function("pg_tablespace_size(oid) -> int8", catalog::nothing).stable(),
+    function("pg_tablespace_size(name) -> int8", sizes::tablespace).stable(),
+    function("pg_tablespace_size(oid) -> int8", sizes::tablespace).stable(),
     function("pg_size_pretty(int8) -> text", catalog::size_pretty),
     function("pg_size_pretty(numeric) -> text", catalog::size_pretty),
     function("pg_tablespace_location(oid) -> text", catalog::empty).stable(),
@@ -119,10 +118,10 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_jit_available() -> bool", system::always_false).stable(),
     function("row_security_active(any) -> bool", privileges::row_security_active).reads_catalog(),
     function("pg_char_to_encoding(name) -> int4", catalog::encoding),
-    function("pg_collation_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_operator_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_opclass_is_visible(oid) -> bool", system::always_true).stable(),
-    function("pg_statistics_obj_is_visible(oid) -> bool", system::always_true).stable(),
+    function("pg_collation_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_collation", a)).stable(),
+    function("pg_operator_is_visible(oid) -> bool", system::operator_is_visible).stable(),
+    function("pg_opclass_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_opclass", a)).stable(),
+    function("pg_statistics_obj_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_statistic_ext", a)).stable(),
     function("has_table_privilege(any, text) -> bool", privileges::on_table).stable(),
     function("has_table_privilege(any, any, text) -> bool", privileges::on_table).stable(),
     function("has_any_column_privilege(any, text) -> bool", privileges::on_any_column).stable(),
@@ -135,10 +134,10 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("has_function_privilege(any, any, text) -> bool", privileges::on_function).reads_catalog(),
     function("has_sequence_privilege(any, text) -> bool", privileges::on_sequence).stable(),
     function("has_sequence_privilege(any, any, text) -> bool", privileges::on_sequence).stable(),
-    function("has_tablespace_privilege(any, text) -> bool", system::always_true).stable(),
-    function("has_tablespace_privilege(any, any, text) -> bool", system::always_true).stable(),
-    function("has_language_privilege(any, text) -> bool", system::always_true).stable(),
-    function("has_language_privilege(any, any, text) -> bool", system::always_true).stable(),
+    function("has_tablespace_privilege(any, text) -> bool", privileges::on_tablespace).stable(),
+    function("has_tablespace_privilege(any, any, text) -> bool", privileges::on_tablespace).stable(),
+    function("has_language_privilege(any, text) -> bool", privileges::on_language).stable(),
+    function("has_language_privilege(any, any, text) -> bool", privileges::on_language).stable(),
     function("has_type_privilege(any, text) -> bool", privileges::on_type).reads_catalog(),
     function("has_type_privilege(any, any, text) -> bool", privileges::on_type).reads_catalog(),
     function("pg_has_role(any, text) -> bool", privileges::of_role).stable(),
@@ -169,4 +168,9 @@ pub(super) const LEVEL_3: &[Definition] = &[
     function("pg_get_viewdef(oid, int4) -> text", views::definition).reads_catalog(),
     function("pg_relation_is_updatable(regclass, bool) -> int4", views::relation_is_updatable).reads_catalog(),
     function("pg_column_is_updatable(regclass, int2, bool) -> bool", views::column_is_updatable).reads_catalog(),
+];
+
+pub(super) const LEVEL_4: &[Definition] = &[
+    function("inet_server_addr() -> inet", connection::address::<SERVER>).stable(),
+    function("inet_client_addr() -> inet", connection::address::<CLIENT>).stable(),
 ];

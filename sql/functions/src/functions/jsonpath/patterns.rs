@@ -48,7 +48,7 @@ fn check_predicate(context: Context<'_>, predicate: &Predicate) -> Result<()> {
         }
         Predicate::LikeRegex(subject, pattern, flags) => {
             check_expr(context, subject)?;
-            regexp::is_match(context.ctype(), "", pattern, &regex_flags(flags)).map(drop)
+            regexp::is_postgres_match(context.ctype(), "", pattern, &regex_flags(flags)).map(drop)
         }
     }
 }

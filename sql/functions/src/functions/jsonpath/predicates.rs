@@ -57,7 +57,7 @@ impl Evaluator<'_> {
 
     fn like_regex(&self, subject: Node<'_>, pattern: &str, flags: &str) -> Flow<Truth> {
         let Some(subject) = subject.as_str() else { return Ok(None) };
-        Ok(Some(regexp::is_match(self.context.ctype(), subject, pattern, &regex_flags(flags))?))
+        Ok(Some(regexp::is_postgres_match(self.context.ctype(), subject, pattern, &regex_flags(flags))?))
     }
 }
 

@@ -22,6 +22,9 @@ pub(super) struct Match {
 
 /// The cost of one attempt to divide a text, in scanned characters.
 const DIVISION_STEPS: usize = 32;
+/// Dividing recurses into nested groups. With less stack left than the first number, it gets the second.
+const STACK_LEFT: usize = 64 << 10;
+const STACK_MORE: usize = 1 << 20;
 
 /// The searches of one pattern in one text.
 pub(super) struct Search<'a> {
@@ -146,6 +149,10 @@ impl<'a> Search<'a> {
     /// Sets the groups of a part whose fragment accepts `range`. False if its back references cannot be satisfied.
     fn divide(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
         self.scanner.spend(DIVISION_STEPS)?;
+        stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.divide_by_shape(part, range))
+    }
+
+    fn divide_by_shape(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
         match &part.shape {
             Shape::Plain => Ok(true),
             Shape::Group(number, content) => {

@@ -24,6 +24,7 @@ const LOOKAROUNDS_MAX: usize = 56;
 const UNBALANCED: &str = "parentheses () not balanced";
 const NO_OPERAND: &str = "quantifier operand invalid";
 const BAD_ESCAPE: &str = "invalid escape \\ sequence";
+pub(super) const BAD_CLASS: &str = "invalid character class";
 const BAD_COUNT: &str = "invalid repetition count(s)";
 
 #[cold]

@@ -83,6 +83,7 @@ impl<'a> Reader<'a> {
         self.eat(kind);
         let argument = self.argument(position)?;
         argument.admit_copy()?;
+        argument.admit_text()?;
         match (kind, argument) {
             ('I', Value::Null) => {
                 let message = "null values cannot be formatted as an SQL identifier";

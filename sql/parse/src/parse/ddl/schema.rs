@@ -66,6 +66,9 @@ impl Reader<'_> {
         let mut elements = Vec::new();
         while self.sees("CREATE") || self.sees("GRANT") {
             let (start, first) = (self.position(), self.parser.next_token());
+            if is_word(&first, "CREATE") && self.sees("SCHEMA") {
+                return Err(unexpected(&first, self.positions).into());
+            }
             // Both words are reserved. Within an element they only occur in GRANT, or as a label after AS or a period.
             let mut last = first.clone();
             while !self.at_end() {

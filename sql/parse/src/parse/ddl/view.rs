@@ -1,12 +1,15 @@
 //! CREATE VIEW, CREATE and REFRESH MATERIALIZED VIEW, and the options of views. ALTER and DROP are those of relations.
 
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
 use super::{AlterOperation, Change, DistributeBy, Names};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{Reader, Statement, Stop, TableName, is_word, parse};
 
 /// CREATE VIEW or CREATE MATERIALIZED VIEW.
@@ -20,7 +23,7 @@ pub struct CreateView {
     pub column_names: Names,
     pub options: Vec<ViewOption>,
     /// A recursive view is already rewritten to WITH RECURSIVE. Its positions then refer to `text`.
-    pub query: Box<ast::Query>,
+    pub query: Arc<ast::Query>,
     /// The query as it was written.
     pub text: String,
     /// The position of `text` in the statement; `None` for a recursive view.
@@ -129,7 +132,7 @@ impl Reader<'_> {
             let Some(Statement::Query(whole)) = parsed.first().map(|it| &*it.statement) else {
                 return self.unexpected();
             };
-            query.clone_from(whole);
+            *query = whole.deep_copy();
         }
         let with_data = !is_materialized || ending != Some(1);
         let create = CreateView {
@@ -139,7 +142,7 @@ impl Reader<'_> {
             if_not_exists,
             column_names,
             options,
-            query,
+            query: query.into(),
             text,
             text_position: start.filter(|_| !is_recursive),
             with_data,

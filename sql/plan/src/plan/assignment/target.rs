@@ -150,7 +150,8 @@ impl Binder<'_> {
             let target = self.assignment_target(table, name)?;
             let earlier = *first[target.column].get_or_insert(targets.len());
             if targets.get(earlier).is_some_and(|earlier| earlier.conflicts_with(&target)) {
-                if self.written_view(table).is_some() && written.iter().filter(|other| *other == name).count() == 1 {
+                let is_same = |other: &&ast::ObjectName| other.to_string() == name.to_string();
+                if self.written_view(table).is_some() && written.iter().filter(is_same).count() == 1 {
                     let message =
                         format!("multiple assignments to same column \"{}\"", table.columns[target.column].name);
                     return Err(Error::syntax(message));

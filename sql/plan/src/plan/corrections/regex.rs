@@ -1,11 +1,33 @@
-//! Recognizes the uses of regular expressions whose results may differ from those of feature level 2.
+//! Recognizes the uses of regular expressions whose results may differ from those of earlier feature levels.
 
-use crate::functions::{BinaryOp, regex_is_unchanged};
+use crate::format::{FormatSettings, to_text};
+use crate::functions::{BinaryOp, is_postgres_regex, regex_is_unchanged};
 use crate::plan::expression::Expr;
+use crate::plan::regex_syntax::{is_regex_operator, regex_flags};
 use crate::types::Type;
 use crate::value::Value;
 
-/// Whether the operation at the top of `expr` is one.
+/// Whether the operation at the top of `expr` has a pattern that level 3 refuses; `None` if only the rows can tell.
+pub(in crate::plan) fn has_rust_pattern(expr: &Expr) -> Option<bool> {
+    let is_refused = |pattern: &Expr, flags: &str| {
+        let Expr::Constant(value) = pattern else { return None };
+        let patterns = if let Value::Array(array) = value { array.values() } else { std::slice::from_ref(value) };
+        let mut patterns = patterns.iter().filter(|pattern| !pattern.is_null());
+        Some(patterns.any(|pattern| !is_postgres_regex(&to_text(pattern, &FormatSettings::default()), flags)))
+    };
+    match expr {
+        Expr::Binary(binary) if is_regex_operator(binary.0.op) => is_refused(&binary.2, ""),
+        Expr::Quantified(any) if is_regex_operator(any.op.op) => is_refused(&any.array, ""),
+        Expr::Function(function, arguments) => match regex_flags(function, arguments) {
+            Some(flags) => is_refused(&arguments[1], constant(&flags)?),
+            None if function.name == "substring" && function.arguments[1] == Type::Text => None,
+            None => Some(false),
+        },
+        _ => Some(false),
+    }
+}
+
+/// Whether the operation at the top of `expr` may have another result than at level 2.
 pub(super) fn may_differ(expr: &Expr) -> bool {
     match expr {
         Expr::Binary(binary) => operator_may_differ(binary.0.op, constant(&binary.2)),

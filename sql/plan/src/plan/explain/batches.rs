@@ -49,6 +49,7 @@ impl Describer<'_> {
     fn batch_operator(&mut self, tree: &Node) -> Described {
         match tree {
             Node::Rows(_) | Node::Project { .. } => self.batch_tree(tree),
+            Node::With { input, .. } => self.batch_tree(input),
             Node::Filter { input, conditions } => {
                 let (input, row) = self.batch_tree(input);
                 let mut node = PlanNode::new("Result", "Filter rows").over([input]);

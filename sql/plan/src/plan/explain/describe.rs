@@ -3,7 +3,7 @@
 //! Physical plans refer to columns by position. Each description therefore returns the [`Field`]s of its rows, from
 //! which the nodes above take their names.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::advice::TableScan;
 use super::measurements::{CHANGE_SCAN, PlanActuals, Stage, Timing};
@@ -13,6 +13,7 @@ use super::{Measurements, deeper};
 use crate::catalog::{Column as TableColumn, Distribution, Table};
 use crate::context::EvalContext;
 use crate::plan::binder::Prerequisite;
+use crate::plan::cte::{Cte, CteId};
 use crate::plan::estimate::{Estimate, Estimates};
 use crate::plan::expression::Expr;
 use crate::plan::level::AggregateCall;
@@ -84,6 +85,10 @@ pub(super) struct Describer<'a> {
     pub outer: Vec<Vec<Field>>,
     /// The subplans of the expressions shown since a node last [adopted](Describer::adopt) them.
     pub subplans: Vec<Child>,
+    /// The CTEs of the statement whose references have been shown.
+    referenced_ctes: Vec<usize>,
+    /// The number of references shown, by the name of their CTE.
+    cte_scans: HashMap<String, usize>,
     subplan_count: usize,
     relation_count: usize,
 }
@@ -107,6 +112,8 @@ pub(super) fn statement(
             work_tables: HashMap::new(),
             outer: Vec::new(),
             subplans: Vec::new(),
+            referenced_ctes: Vec::new(),
+            cte_scans: HashMap::new(),
             subplan_count: 0,
             relation_count: 0,
         };
@@ -144,10 +151,9 @@ impl Describer<'_> {
                 prerequisite = &calling.prerequisite;
             }
             let node = match prerequisite {
-                Prerequisite::Scalar(select)
-                | Prerequisite::List(select, _)
-                | Prerequisite::Exists(select)
-                | Prerequisite::Rows(select) => self.select(select).0,
+                Prerequisite::Scalar(select) | Prerequisite::List(select, _) | Prerequisite::Exists(select) => {
+                    self.select(select).0
+                }
                 Prerequisite::Part(part) => {
                     // Only the statement as a whole is measured as a change.
                     PlanNode { actual: None, ..self.body(&part.body) }
@@ -158,8 +164,20 @@ impl Describer<'_> {
             };
             init_plans.push(Child { relationship: "InitPlan", name: Some(format!("InitPlan {}", slot + 1)), node });
         }
-        root.children.splice(..0, init_plans);
+        let mut ctes = BTreeMap::new();
+        while let Some(index) = self.referenced_ctes.pop() {
+            ctes.entry(index).or_insert_with(|| self.cte(&plan.ctes[index]));
+        }
+        root.children.splice(..0, ctes.into_values().chain(init_plans));
         root
+    }
+
+    pub(super) fn cte(&mut self, cte: &Cte) -> Child {
+        Child {
+            relationship: "InitPlan",
+            name: Some(format!("CTE {}", cte.header.name)),
+            node: self.select(&cte.plan).0,
+        }
     }
 
     /// For a node that runs once and always returns this many rows.
@@ -280,6 +298,20 @@ impl Describer<'_> {
                 let name = format!("InitPlan {}", slot + 1);
                 let row = self.qualified(&format!("({name})"), own_columns(plan));
                 (PlanNode::new("CTE Scan", format!("Rows of {name}")).with("CTE Name", name), row)
+            }
+            Source::Cte(scan) => {
+                if let CteId::Statement(index) = scan.header.id {
+                    self.referenced_ctes.push(index);
+                }
+                let name = scan.header.name.as_str();
+                let earlier = self.cte_scans.entry(name.to_owned()).or_default();
+                let (alias, title) = match *earlier {
+                    0 => (name.to_owned(), format!("CTE scan on {name}")),
+                    n => (format!("{name}_{n}"), format!("CTE scan on {name} {name}_{n}")),
+                };
+                *earlier += 1;
+                let row = self.qualified(&alias, scan.described().map(|(name, ty)| Field::new(name, ty)).collect());
+                (PlanNode::new("CTE Scan", title).with("CTE Name", name), row)
             }
             Source::Virtual(table, wanted) => {
                 let name = format!("{}.{}", table.schema(), table.name());

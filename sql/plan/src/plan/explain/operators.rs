@@ -64,6 +64,13 @@ impl Describer<'_> {
                 let (input, row) = self.select(&shared.input);
                 (PlanNode::new("Materialize", "Shared result").over([input]), row)
             }
+            Operator::With(with) => {
+                let ctes = Vec::from_iter(with.ctes.iter().map(|cte| self.cte(cte)));
+                let (input, row) = self.select(&with.input);
+                let mut node = PlanNode::new("Result", "With correlated CTEs").over([input]);
+                node.children.splice(..0, ctes);
+                (node, row)
+            }
             Operator::Segments(segments) => self.segments(segments),
             Operator::Fallback(fallback) => self.fallback(fallback),
             Operator::Subplans(subplans) => {

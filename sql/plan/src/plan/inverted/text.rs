@@ -4,6 +4,7 @@ use super::search::{Part, TermQuery};
 use super::{Term, prefix_range};
 use crate::error::Error;
 use crate::extended::text_search::{Node, Operator, TsQuery};
+use crate::functions::is_postgres_regex;
 use crate::functions::trigram::{Trigram, like_trigrams, trigrams};
 
 /// A subquery whose ANDs and ORs alternate more often than this is left to the recheck.
@@ -65,7 +66,7 @@ fn with_backslashes(pattern: &str, escape: Option<char>) -> String {
 /// digits that every match has, up to the first bracket expression, bound or unusual escape.
 fn regex_as_like(regex: &str) -> String {
     let mut out = String::from("%");
-    if regex.contains(['|', '(']) || regex.starts_with("***") {
+    if regex.contains(['|', '(']) || regex.starts_with("***") || !is_postgres_regex(regex, "") {
         return out;
     }
     let mut characters = regex.chars();

@@ -1,9 +1,13 @@
-//! Preparing a bound tree for the batch executor, which orders and decorrelates its joins itself.
+//! Preparing a bound tree for the batch executor. It keeps the written join order, and decorrelates subqueries.
+//!
+//! Decorrelation and recursion read parts of the tree several times. Parts that could return other rows each time are
+//! materialized.
 
 use super::{Optimizer, deeper};
 use crate::error::Error;
 use crate::plan::expression::Expr;
 use crate::plan::level::WindowCall;
+use crate::plan::limits::check_limits;
 use crate::plan::relational::{JoinKind, Node};
 use crate::plan::routine_call::Calls as _;
 use crate::plan::select::{SelectPlan, Source};
@@ -30,7 +34,7 @@ pub(super) fn support(node: &Node) -> Support {
 fn support_within(node: &Node, levels: usize) -> Support {
     // The row executor runs the leaves, so they may call routines, but a restart must not repeat any effects.
     let has_calls = match node {
-        Node::Rows(plan) => plan.has_effects(),
+        Node::Rows(plan) => plan.repeats_effects(),
         _ => node.own_expressions().into_iter().any(Expr::calls_routine),
     };
     if has_calls {
@@ -54,7 +58,7 @@ fn support_within(node: &Node, levels: usize) -> Support {
         return Support::None;
     }
     let is_volatile = match node {
-        Node::Rows(plan) => plan.is_volatile(),
+        Node::Rows(plan) => plan.is_volatile() || plan.has_effects(),
         _ => expressions.iter().any(|expr| expr.is_volatile()),
     };
     let mut support = if is_volatile { Support::Fallback } else { Support::Full };
@@ -91,16 +95,64 @@ pub(super) fn is_deep(node: &Node) -> bool {
     false
 }
 
+/// The number of leading inputs that run once for each run of the operator.
+fn plain_inputs(node: &Node) -> usize {
+    if matches!(node, Node::Lateral { .. } | Node::Recursive { .. }) { 1 } else { usize::MAX }
+}
+
+/// Whether a query that the operator runs repeatedly has a local CTE.
+fn runs_local_cte(node: &Node) -> bool {
+    let mut has_one = |query: &Node| query.contains(|node| matches!(node, Node::With { .. }));
+    node.any_subquery(&mut has_one) || node.inputs().into_iter().skip(plain_inputs(node)).any(has_one)
+}
+
 impl Optimizer<'_, '_> {
-    /// Optimizes the leaves of a query's tree, and leaves the tree as it is.
+    /// Optimizes the leaves of a query's tree. The operators above them keep their order.
     pub(super) fn for_batches(&mut self, plan: &mut SelectPlan) -> Result<(), Error> {
         match &mut plan.source {
-            Source::Relational(node) => self.leaves(node),
+            Source::Relational(node) => self.leaves(node, false),
             _ => Ok(()),
         }
     }
 
-    fn leaves(&mut self, node: &mut Node) -> Result<(), Error> {
+    /// Makes an operator a leaf, which the row executor runs. Its plain inputs stay on the batch executor.
+    fn move_to_rows(&mut self, node: &mut Node) -> Result<(), Error> {
+        let count = plain_inputs(node);
+        for input in node.inputs_mut().into_iter().take(count).filter(|input| !matches!(input, Node::Rows(_))) {
+            let batches = self.batch_query(input.take())?;
+            // The optimizer does not look into an operator.
+            *input = self.appended(vec![batches]).into_node();
+        }
+        *node = self.row_plan(&node.take().into_query(), None)?.plan.into_node();
+        Ok(())
+    }
+
+    fn batch_query(&mut self, mut node: Node) -> Result<SelectPlan, Error> {
+        deeper(|| self.leaves(&mut node, false))?;
+        let mut plan = node.into_query();
+        plan.estimates.id = self.next_id();
+        Ok(plan)
+    }
+
+    /// Replaces a tree with a reference to a new CTE.
+    fn materialize(&mut self, node: &mut Node) -> Result<(), Error> {
+        let (index, query) = (self.binder.ctes.len(), node.clone().into_query());
+        let columns = query.columns.clone();
+        let source = self.binder.materialize("subquery", columns.clone(), query).into_source(0..columns.len());
+        self.binder.ctes[index].plan = self.batch_query(node.take())?;
+        *node = SelectPlan::of_source(source, columns).into_node();
+        Ok(())
+    }
+
+    /// `is_repeated`: the batch executor may read the node more than once.
+    fn leaves(&mut self, node: &mut Node, is_repeated: bool) -> Result<(), Error> {
+        check_limits()?;
+        let has_local_cte = runs_local_cte(node);
+        if is_repeated && (has_local_cte || node.has_choice()) && node.is_self_contained() && !node.is_volatile() {
+            self.materialize(node)?;
+        } else if has_local_cte {
+            return self.move_to_rows(node);
+        }
         if let Node::Rows(plan) = node {
             return self.query(plan, None);
         }
@@ -111,7 +163,8 @@ impl Optimizer<'_, '_> {
             }
         });
         result?;
-        node.inputs_mut().into_iter().try_for_each(|input| deeper(|| self.leaves(input)))
+        let is_repeated = is_repeated || plain_inputs(node) == 1 || node.any_subquery(&mut |_| true);
+        node.inputs_mut().into_iter().try_for_each(|input| deeper(|| self.leaves(input, is_repeated)))
     }
 
     fn leaves_within(&mut self, expr: &mut Expr) -> Result<(), Error> {
@@ -121,7 +174,7 @@ impl Optimizer<'_, '_> {
             let mut subquery = subquery.clone();
             let members = subquery.kind.members_mut().iter_mut();
             let done = members.map(|member| &mut member.operand).try_for_each(|operand| self.leaves_within(operand));
-            if let Err(error) = done.and_then(|()| deeper(|| self.leaves(&mut subquery.plan))) {
+            if let Err(error) = done.and_then(|()| deeper(|| self.leaves(&mut subquery.plan, true))) {
                 result = Err(error);
             }
             Some(Expr::Subquery(subquery))

@@ -16,6 +16,7 @@ use crate::plan::level::{AggregateCall, WindowCall};
 use crate::plan::operator::JoinType;
 use crate::plan::relational::{SetKind, SubqueryKind};
 use crate::plan::select::{SelectPlan, Source};
+use crate::plan::volatile::skips_rows;
 use crate::types::Type;
 
 pub(super) type Id = usize;
@@ -47,6 +48,13 @@ pub(super) struct LogicalSubquery {
 pub(super) struct Branch {
     pub rel: Rel,
     pub output: Vec<Id>,
+}
+
+/// A local CTE. The column `table` stands for its rows, and is free in its references.
+#[derive(Clone)]
+pub(super) struct LogicalCte {
+    pub table: Id,
+    pub query: Branch,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,6 +138,11 @@ pub(super) enum Rel {
         table: Id,
         columns: Vec<Id>,
     },
+    With {
+        ctes: Vec<LogicalCte>,
+        input: Box<Rel>,
+    },
+    /// A work table or a local CTE.
     Work {
         table: Id,
         columns: Vec<Id>,
@@ -185,6 +198,7 @@ impl Rel {
             Rel::Join { left, right, .. } => vec![left, right],
             Rel::Set { branches, .. } => branches.iter().map(|branch| &branch.rel).collect(),
             Rel::Recursive { first, step, .. } => vec![&first.rel, &step.rel],
+            Rel::With { ctes, input } => ctes.iter().map(|cte| &cte.query.rel).chain([&**input]).collect(),
         }
     }
 
@@ -204,6 +218,22 @@ impl Rel {
         self.walk(&mut |rel| {
             found |=
                 matches!(rel, Rel::Scan { access, .. } if access.table.id == table.id || may_share_rows(&access.table));
+        });
+        found
+    }
+
+    pub(super) fn reads_cte(&self) -> bool {
+        let mut found = false;
+        self.walk(&mut |rel| found |= matches!(rel, Rel::Leaf { plan, .. } if matches!(plan.source, Source::Cte(_))));
+        found
+    }
+
+    /// Whether two plans or two runs of it may choose differently among ties.
+    pub(super) fn has_choice(&self) -> bool {
+        let mut found = false;
+        self.walk(&mut |rel| match rel {
+            Rel::Limit { limit, offset, .. } => found |= skips_rows(limit.as_ref(), offset.as_ref()),
+            other => found |= matches!(other, Rel::Unique { .. } | Rel::Window { .. }),
         });
         found
     }
@@ -232,6 +262,7 @@ impl Rel {
             | Rel::Work { columns, .. } => columns.clone(),
             Rel::Recursive { table, columns, .. } => columns.iter().chain([table]).copied().collect(),
             Rel::Map { values, .. } | Rel::Expand { arrays: values, .. } => ids(values).collect(),
+            Rel::With { ctes, .. } => ctes.iter().map(|cte| cte.table).collect(),
             Rel::Group { grouping, .. } => grouping.columns(),
             Rel::Window { calls, .. } => ids(calls).collect(),
             _ => Vec::new(),

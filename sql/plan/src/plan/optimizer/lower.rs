@@ -13,6 +13,7 @@ use crate::plan::estimate::Distribution;
 use crate::plan::expression::Expr;
 use crate::plan::joins::rows;
 use crate::plan::level::AggregateCall;
+use crate::plan::limits::check_limits;
 use crate::plan::operator::JoinType;
 use crate::plan::relational::{JoinKind, Node, SetKind, Subquery, SubqueryKind};
 use crate::plan::routine_call::Calls as _;
@@ -21,15 +22,15 @@ use crate::plan::volatile::is_volatile;
 use crate::types::Type;
 
 /// A relation and the ids of the columns that the bound node has by position.
-type Lowered = (Rel, Vec<Id>);
+pub(super) type Lowered = (Rel, Vec<Id>);
 
 /// The names that are visible from outside the node being lowered.
 #[derive(Default)]
 pub(super) struct Scopes {
     /// The rows of the enclosing queries, innermost last.
     outer: Vec<Vec<Id>>,
-    /// The enclosing recursive queries, each with the column that stands for its work table.
-    work_tables: Vec<(usize, Id)>,
+    /// The enclosing recursive queries and local CTEs, each with the column that stands for its rows.
+    pub work_tables: Vec<(usize, Id)>,
 }
 
 fn keys_of(keys: &[SortKey], row: &[Id]) -> Vec<Key> {
@@ -60,12 +61,10 @@ fn guard<'e>(arguments: impl Iterator<Item = &'e mut Expr>, filter: Option<&Expr
 
 impl Optimizer<'_, '_> {
     pub(super) fn lower_query(&mut self, plan: &SelectPlan, scopes: &mut Scopes) -> Result<Lowered, Error> {
-        let locks = match &plan.source {
-            Source::Relational(node) => return self.lower(node, scopes),
-            Source::Table(access) => access.lock.is_some(),
-            other => matches!(other, Source::Locked(_)),
-        };
-        if locks {
+        if let Source::Relational(node) = &plan.source {
+            return self.lower(node, scopes);
+        }
+        if plan.locks_rows() {
             let columns = plan.columns.iter().map(|column| self.new_column(&column.name, &column.ty)).collect();
             return self.leaf(plan.clone(), columns);
         }
@@ -130,6 +129,7 @@ impl Optimizer<'_, '_> {
             Source::Unnest(array, element) if array.calls_routine() => {
                 return self.lower_function((**array).clone(), element, scopes);
             }
+            Source::Cte(scan) => scan.described().map(|(name, ty)| (name.to_owned(), ty.clone())).collect(),
             Source::OneRow => Vec::new(),
             Source::Series(series) => vec![("generate_series".to_owned(), series.ty.clone())],
             Source::Unnest(_, element) => vec![("unnest".to_owned(), element.clone())],
@@ -171,14 +171,17 @@ impl Optimizer<'_, '_> {
         for id in &columns {
             self.columns[*id].distribution = Distribution::with_distinct(plan.estimates.result.rows);
         }
-        if let Source::Virtual(table, wanted) = &plan.source {
-            self.describe_system_columns(*table, wanted, &columns);
+        match &plan.source {
+            Source::Virtual(table, wanted) => self.describe_system_columns(*table, wanted, &columns),
+            Source::Cte(scan) => self.describe_cte_columns(scan, &columns),
+            _ => {}
         }
         Ok((Rel::Leaf { plan: Rc::new(plan), columns: columns.clone(), is_volatile }, columns))
     }
 
     fn lower(&mut self, node: &Node, scopes: &mut Scopes) -> Result<Lowered, Error> {
-        deeper(|| self.lower_node(node, scopes))
+        let lowered = deeper(|| self.lower_node(node, scopes))?;
+        check_limits().map(|()| lowered)
     }
 
     fn lower_node(&mut self, node: &Node, scopes: &mut Scopes) -> Result<Lowered, Error> {
@@ -273,6 +276,7 @@ impl Optimizer<'_, '_> {
                 let columns = self.columns_like(&first.output, &node.types());
                 (Rel::Recursive { first, step, all: *all, table, columns: columns.clone() }, columns)
             }
+            Node::With { ctes, input } => self.lower_with(ctes, input, scopes)?,
             Node::Work { id, types } => {
                 let Some((_, table)) = scopes.work_tables.iter().rfind(|(known, _)| known == id) else {
                     let message = "recursive reference to a query must not appear within a subquery";
@@ -284,7 +288,7 @@ impl Optimizer<'_, '_> {
         })
     }
 
-    fn branch(&mut self, node: &Node, scopes: &mut Scopes) -> Result<Branch, Error> {
+    pub(super) fn branch(&mut self, node: &Node, scopes: &mut Scopes) -> Result<Branch, Error> {
         self.lower(node, scopes).map(|(rel, output)| Branch { rel, output })
     }
 

@@ -12,6 +12,7 @@ use crate::plan::access::{Access, Path};
 use crate::plan::choice::Order;
 use crate::plan::estimate::Estimate;
 use crate::plan::expression::Expr;
+use crate::plan::limits::{admit_copy, check_limits, held_bytes};
 use crate::plan::operator::{self, Operator};
 use crate::plan::relational::SetKind;
 use crate::plan::select::{SortKey, Source, conjunction};
@@ -91,11 +92,13 @@ impl Optimizer<'_, '_> {
     /// The cheapest plan that meets `need`; `None` if none has its order.
     pub(super) fn plan(&mut self, rel: &Rel, need: &Need<'_>) -> Planned {
         self.effort += 1;
-        crate::cancel::check_interrupt()?;
+        check_limits()?;
+        let before = held_bytes();
         let planned = deeper(|| match self.materialized(rel, need)? {
             Some(materialized) => Ok(Some(materialized)),
             None => self.plan_operator(rel, need),
         })?;
+        admit_copy(held_bytes().saturating_sub(before))?;
         let planned = planned.map(|plan| Physical { ordered: plan.ordered.min(need.order.len()), ..plan });
         Ok(planned.filter(|plan| need.is_served_by(plan.ordered)).map(|plan| self.prune(plan, &need.columns)))
     }
@@ -116,6 +119,7 @@ impl Optimizer<'_, '_> {
             Rel::Filter { input, conditions } => self.plan_filter(rel, input, conditions, need),
             Rel::Map { input, values } => self.plan_map(input, values, need),
             Rel::Group { input, grouping } => self.plan_group(input, grouping, need),
+            Rel::With { ctes, input } => self.plan_with(ctes, input, need),
             Rel::Sort { input, keys } => self.plan_sort(input, keys, need),
             Rel::Limit { input, limit, offset, .. }
                 if !need.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
@@ -188,7 +192,10 @@ impl Optimizer<'_, '_> {
                 let recursive = operator::Recursive { first: first.plan, step: step.plan, work_table, all: *all };
                 Ok(Some(self.of_operator(Operator::Recursive(recursive), columns.clone(), estimate, held)))
             }
-            Rel::Work { table, columns } => Ok(Some(self.work_table(*table, columns.clone(), WORK_TABLE_ROWS))),
+            Rel::Work { table, columns } => {
+                let cte = self.local_cte_scan(*table, columns);
+                Ok(Some(cte.unwrap_or_else(|| self.work_table(*table, columns.clone(), WORK_TABLE_ROWS))))
+            }
         }
     }
 
@@ -396,6 +403,10 @@ impl Optimizer<'_, '_> {
     /// If all aggregates are min or max: the rows of `input` that hold their results, each read first in its order.
     fn plan_extremes(&mut self, input: &Rel, grouping: &LogicalGrouping, whole: &Need<'_>) -> Planned {
         if !grouping.keys.is_empty() || grouping.sets.is_some() || !self.explores() {
+            return Ok(None);
+        }
+        // Each aggregate gets its own plan of the input.
+        if grouping.aggregates.len() > 1 && input.has_choice() {
             return Ok(None);
         }
         let layout: Vec<Id> = whole.columns.intersection(&input.columns()).copied().collect();

@@ -30,6 +30,8 @@ pub(super) const RUN: f64 = 2.0;
 const LOOPS_MIN: f64 = 10.0;
 /// A correlated scan that costs no more than this per run is not worth replacing.
 const CHEAP_RUN: f64 = 200.0;
+/// A [`Materialize`] with a direct plan has its input twice, so nested ones double the plan at each level.
+const DIRECT_DEPTH_MAX: usize = 4;
 
 /// The rows over which expressions with subqueries are planned, and the totals of their subplans.
 struct Outer<'l> {
@@ -100,6 +102,9 @@ impl Optimizer<'_, '_> {
             let feature = "a correlated subquery on the target table in ON CONFLICT DO UPDATE of several rows";
             return Err(Error::unsupported(feature, "Compute the value in the rows to insert, and use \"excluded\"."));
         }
+        // A CTE is computed as it is read, which may be after the first write.
+        self.binder.views.checks_read_target |=
+            !is_one_row && self.subqueries[earlier..].iter().any(|subquery| subquery.query.rel.reads_cte());
         Ok(())
     }
 
@@ -238,8 +243,14 @@ impl Optimizer<'_, '_> {
     /// A relation that runs a volatile plan once, however often it is read.
     pub(super) fn run_once(&mut self, input: Physical) -> Rel {
         let (estimate, columns) = (input.estimate(), input.layout);
-        let once =
-            Materialize { id: self.next_id(), input: input.plan, keys: Vec::new(), values: Vec::new(), direct: None };
+        let once = Materialize {
+            id: self.next_id(),
+            input: input.plan,
+            keys: Vec::new(),
+            values: Vec::new(),
+            direct: None,
+            has_choice: false,
+        };
         let plan = self.of_operator(Operator::Materialize(once), columns.clone(), estimate, 0.0).plan;
         Rel::Leaf { plan: plan.into(), columns, is_volatile: false }
     }
@@ -289,7 +300,7 @@ impl Optimizer<'_, '_> {
         // If the runs together look up only a part of the rows, subplans run only for that part. An index does that
         // already. Calls move with the subplans, which may guard them.
         let (early, mut late) = self.split_by_cost(&constant);
-        let mut unchecked = None;
+        let (mut unchecked, depth_beside) = (None, std::mem::take(&mut self.materialize_depth));
         if late.iter().any(|condition| self.has_subplan(condition))
             && late.iter().all(|condition| !self.has_subplan(condition) || self.runs_subplans_per_row(condition))
             && !direct.as_ref().is_some_and(Physical::is_indexed)
@@ -303,6 +314,8 @@ impl Optimizer<'_, '_> {
             Some(kept) => (kept, late),
             None => (keep(self, constant, &rest)?, rest),
         };
+        let depth = self.materialize_depth + 1;
+        self.materialize_depth = depth.max(depth_beside);
         let matching = self.add_filter(kept.clone(), &equalities);
         let (once, rows) = (kept.estimate().total + kept.estimate().rows * HASH_BUILD, matching.estimate().rows);
         let each = HASH_PROBE + rows * ROW;
@@ -316,8 +329,10 @@ impl Optimizer<'_, '_> {
         }
         let (keys, values) = self.bind_keys(&equalities, &own, &kept.layout);
         let estimate = Estimate { rows, startup: once / loops, total: once / loops + each };
-        let (held, direct) = (kept.held + self.bytes(&kept), Some(matching.plan));
-        let materialize = Materialize { id: self.next_id(), input: kept.plan, keys, values, direct };
+        let is_read_once = depth > DIRECT_DEPTH_MAX && self.bytes(&kept) <= super::HELD_BYTES_MAX;
+        let (held, direct) = (kept.held + self.bytes(&kept), (!is_read_once).then_some(matching.plan));
+        let materialize =
+            Materialize { id: self.next_id(), input: kept.plan, keys, values, direct, has_choice: input.has_choice() };
         let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, held);
         self.add_conditions(output, &rest, need).map(Some)
     }

@@ -13,6 +13,7 @@ use crate::plan::expression::Expr;
 use crate::plan::level::{Level, Relation};
 use crate::plan::name_scope::Clause;
 use crate::plan::needs::CheckedAs;
+use crate::plan::text_results::or_with_text_results;
 use crate::plan::views::restore_literals;
 
 impl Level {
@@ -45,11 +46,13 @@ impl Binder<'_> {
             schema: table.schema.name.to_string(),
             columns: table.columns.iter().map(column).collect(),
         };
-        let bound = self.pin_names(parse_expression(text)?, &Positions::new(text), |binder, parsed| {
-            binder.level = Level::of_policy(table, &pinned);
-            binder.policy_condition(parsed)
-        });
-        let (_, names, _) = bound.map_err(|mut error| {
+        let bind = || {
+            self.pin_names(parse_expression(text)?, &Positions::new(text), |binder, parsed| {
+                binder.level = Level::of_policy(table, &pinned);
+                binder.policy_condition(parsed)
+            })
+        };
+        let (_, names, _) = or_with_text_results(bind).map_err(|mut error| {
             error.position = None;
             error
         })?;

@@ -12,6 +12,7 @@ use crate::plan::binder::Binder;
 use crate::plan::level::Level;
 use crate::plan::name_scope::Clause;
 use crate::plan::output::Output;
+use crate::plan::text_results::or_with_text_results;
 
 /// The result of binding the query of a new view.
 pub struct ViewDefinition {
@@ -65,14 +66,16 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding, with positions in the statement.
     pub fn view_definition(&self, create: &CreateView) -> Result<ViewDefinition, Error> {
-        let bound = parse_query(&create.text, self.context.database()).and_then(|(query, positions)| {
-            self.pin_names(query, &positions, |binder, query| {
-                let ast::Expr::Subquery(query) = query else { return Err(Error::internal("a view has no query")) };
-                let columns = binder.query(query)?.columns.to_vec();
-                Ok((binder.updatability(query, &columns)?, columns))
+        let bind = || {
+            parse_query(&create.text, self.context.database()).and_then(|(query, positions)| {
+                self.pin_names(query, &positions, |binder, query| {
+                    let ast::Expr::Subquery(query) = query else { return Err(Error::internal("a view has no query")) };
+                    let columns = binder.query(query)?.columns.to_vec();
+                    Ok((binder.updatability(query, &columns)?, columns))
+                })
             })
-        });
-        let ((updatability, columns), names, mut uses) = bound.map_err(|mut error| {
+        };
+        let ((updatability, columns), names, mut uses) = or_with_text_results(bind).map_err(|mut error| {
             error.position = error.position.zip(create.text_position).map(|(within, start)| start + within - 1);
             error
         })?;

@@ -1,9 +1,8 @@
 //! Records the meaning of the names in a text that is to be stored, and binds stored text with that meaning.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use sqlparser::ast::{self, VisitMut as _};
+use sqlparser::ast;
 
 use crate::catalog::oids::row_type;
 use crate::catalog::{
@@ -13,6 +12,7 @@ use crate::catalog::{
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
 use crate::parse::privileges::Privileges;
+use crate::parse::syntax::{self, Rewritten};
 use crate::parse::{Positions, Statement, TableName, parse_in, stored};
 use crate::plan::binder::Binder;
 use crate::plan::needs::{CheckedAs, Named, On};
@@ -45,26 +45,20 @@ pub(super) fn stored_query(text: &str, names: &PinnedNames) -> Result<Box<ast::Q
 /// Puts the pinned values into parsed text, and OIDs in the place of `regclass` literals. Returns the number of
 /// pinned literals that it has found.
 pub(in crate::plan) fn restore_literals(expr: &mut ast::Expr, positions: &Positions, names: &PinnedNames) -> usize {
-    struct Restorer<'r>(&'r Positions, &'r [PinnedLiteral], usize);
-    impl ast::VisitorMut for Restorer<'_> {
-        type Break = ();
-
-        fn post_visit_value(&mut self, value: &mut ast::ValueWithSpan) -> ControlFlow<()> {
-            let position = self.0.at(value.span.start);
-            if let Ok(at) = self.1.binary_search_by_key(&position, |literal| Some(literal.position)) {
-                value.value = ast::Value::SingleQuotedString(self.1[at].text.clone());
-                self.2 += 1;
-            }
-            ControlFlow::Continue(())
-        }
-    }
-    stored::replace_relations(expr, |literal| {
+    stored::replace_relations(expr, &mut |literal| {
         let name = name_in(literal);
         Some(names.relation(name.schema.as_deref(), &name.name)?.oid.to_string())
     });
-    let mut restorer = Restorer(positions, &names.literals, 0);
-    let _ = expr.visit(&mut restorer);
-    restorer.2
+    let mut found = 0;
+    syntax::rewrite(expr, &mut |node| {
+        let Rewritten::Value(value) = node else { return };
+        let position = positions.at(value.span.start);
+        if let Ok(at) = names.literals.binary_search_by_key(&position, |literal| Some(literal.position)) {
+            value.value = ast::Value::SingleQuotedString(names.literals[at].text.clone());
+            found += 1;
+        }
+    });
+    found
 }
 
 fn name_in(literal: &str) -> TableName {
@@ -88,7 +82,7 @@ impl<'a> Binder<'a> {
         let mut binder = Binder::new(self.catalog, self.context, positions, &[]);
         let names = PinnedNames { database: self.context.database().to_owned(), ..PinnedNames::default() };
         (binder.views.recorded, binder.views.only_describes, binder.readings) = (Some(names), true, Some(Vec::new()));
-        stored::replace_relations(&mut expr, |literal| {
+        stored::replace_relations(&mut expr, &mut |literal| {
             Some(binder.resolve(&name_in(literal)).ok()??.oid().to_string())
         });
         let bound = bind(&mut binder, &expr)?;

@@ -15,6 +15,7 @@ use super::pinned::stored_query;
 use crate::catalog::{PolicyCondition, Table};
 use crate::keywords::quote_ident;
 use crate::parse::cte_clauses::SearchAndCycle;
+use crate::parse::syntax::DeepCopy;
 use crate::parse::{column_name, fold, sort_order};
 use crate::plan::binder::Binder;
 use crate::plan::deparse::{Printer, Rank};
@@ -24,6 +25,7 @@ use crate::plan::output::order_expressions;
 use crate::plan::records::is_all_fields;
 use crate::plan::row_security::parse_condition;
 use crate::plan::select::bare_query;
+use crate::plan::with::WithOwner;
 use crate::types::Type;
 
 /// Stands for a line break of the layout until the text is complete. No name or literal contains it.
@@ -219,7 +221,7 @@ impl Printer<'_> {
         let around = (self.layout().ctes.len(), self.binder.with.len());
         *self.layout().levels.last_mut()? = LevelNames::default();
         if let SetExpr::Select(select) = without_parentheses(body) {
-            self.binder.bind_with(with, Some(&bare_query(SetExpr::Values(no_values())))).ok()?;
+            self.binder.bind_with(with, WithOwner::None).ok()?;
             self.layout().ctes.extend(with.cte_tables.iter().map(|cte| fold(&cte.alias.name)));
             self.binder.level = Level::new(None, Clause::From);
             self.binder.bind_from(&select.from).ok()?;
@@ -238,7 +240,7 @@ impl Printer<'_> {
 
     fn with_clause(&mut self, with: &ast::With) -> Option<String> {
         let visible = self.binder.with.len();
-        self.binder.bind_with(with, Some(&bare_query(SetExpr::Values(no_values())))).ok()?;
+        self.binder.bind_with(with, WithOwner::None).ok()?;
         let names = Vec::from_iter(with.cte_tables.iter().map(|cte| fold(&cte.alias.name)));
         // Without RECURSIVE, each CTE sees only the earlier ones.
         let mut later = self.binder.with.split_off(if with.recursive { self.binder.with.len() } else { visible });
@@ -276,7 +278,7 @@ impl Printer<'_> {
         let (left, op, set_quantifier, right) = match without_parentheses(term) {
             SetExpr::SetOperation { left, op, set_quantifier, right } => (left, op, set_quantifier, right),
             SetExpr::Query(inner) => return Some(format!("({})", self.query(inner, results)?)),
-            other => return self.query(&bare_query(other.clone()), results),
+            other => return self.query(&bare_query(other.deep_copy()), results),
         };
         let kind = |term: &SetExpr| match without_parentheses(term) {
             SetExpr::SetOperation { op, set_quantifier, .. } => Some((*op, *set_quantifier == ast::SetQuantifier::All)),
@@ -435,7 +437,7 @@ impl Printer<'_> {
             ast::Expr::Function(call) if is_group_key && is_rollup_or_cube(call) => {
                 let ast::FunctionArguments::List(list) = &call.args else { return None };
                 let keys = list.args.iter().map(|argument| match argument {
-                    ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Some(vec![key.clone()]),
+                    ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Some(vec![key.deep_copy()]),
                     _ => None,
                 });
                 return sets(self, &call.name.to_string().to_uppercase(), &keys.collect::<Option<Vec<_>>>()?, true);
@@ -507,10 +509,6 @@ impl Printer<'_> {
         }
         text
     }
-}
-
-fn no_values() -> ast::Values {
-    ast::Values { explicit_row: false, value_keyword: false, rows: Vec::new() }
 }
 
 fn is_rollup_or_cube(call: &ast::Function) -> bool {

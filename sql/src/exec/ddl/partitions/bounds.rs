@@ -42,6 +42,7 @@ impl Editor<'_> {
             }
             Indexed::Expression(text) => {
                 let text = self.context.binder().to_store(table, Clause::Index, text)?;
+                let text = crate::parse::stored::with_typed_positions(&text);
                 let mut binder = self.context.binder().over(table, Clause::Index);
                 let typed = binder.stored(&text).and_then(|typed| binder.settle(typed))?;
                 if !typed.expr.is_immutable() {

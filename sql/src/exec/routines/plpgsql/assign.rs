@@ -52,7 +52,7 @@ impl Step {
                 let mut values = if let Value::Record(record) = &whole { record.values().to_vec() } else { Vec::new() };
                 values.resize(ty.fields().unwrap_or_default().len(), Value::Null);
                 values[ordinal] = part;
-                Value::record(ty.clone(), values)
+                Value::bounded_record(ty.clone(), values)?
             }
             Step::Element(subscripts) => owned_array(whole, ty)?.with_element(&subscripts, part)?.into(),
             Step::Slice(_) if part.is_null() => owned_array(whole, ty)?.into(),
@@ -149,7 +149,7 @@ impl Interpreter<'_, '_> {
                     Some(ty @ Type::Record(Some(fields))) if is_same(fields) => ty.clone(),
                     _ => Type::record(columns.iter().map(|it| Field::new(&it.name, it.ty.clone())).collect()),
                 };
-                self.state.values[*slot] = Value::record(ty.clone(), row);
+                self.state.values[*slot] = Value::bounded_record(ty.clone(), row)?;
                 self.state.shapes[*slot] = Some(ty);
                 Ok(())
             }

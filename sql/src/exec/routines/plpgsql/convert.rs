@@ -24,6 +24,7 @@ const CONVERSIONS_MAX: usize = 64;
 
 /// The output form of a value that is not NULL.
 pub(super) fn text_of(value: &Value, ty: &Type, context: &StatementContext) -> Result<String, Error> {
+    value.admit_text()?;
     let element = ty.element().unwrap_or(ty);
     if !matches!(element, Type::Regclass | Type::Regtype) && !element.is_named_oid() {
         return Ok(to_text(value, &context.format));

@@ -9,15 +9,21 @@ use super::compile::Declared;
 use crate::cast::{CastContext, cast};
 use crate::error::{Error, SqlState};
 use crate::parse::plpgsql::{Query, SqlId};
-use crate::types::Type;
+use crate::types::{Extended, Type};
 use crate::value::{Row, Value};
 
 pub(super) const RECORD_MISMATCH: &str = "returned record type does not match expected record type";
 const QUERY_MISMATCH: &str = "structure of query does not match function result type";
 
+/// Routines from before feature level 4 may return `inet_client_addr()` in a `text` column, which was its type.
+fn is_address_as_text(found: &Type, expected: &Type) -> bool {
+    *found == Extended::Inet.ty() && *expected == Type::Text
+}
+
 /// 42804 with `message` unless the types are the same, apart from their modifiers.
 fn check_shape(found: &[&Type], expected: &[&Type], message: &str) -> Result<(), Error> {
-    let detail = match found.iter().zip(expected).position(|(found, expected)| !found.same_base(expected)) {
+    let fits = |found: &Type, expected: &Type| found.same_base(expected) || is_address_as_text(found, expected);
+    let detail = match found.iter().zip(expected).position(|(found, expected)| !fits(found, expected)) {
         Some(at) => {
             format!("Returned type {} does not match expected type {} in column {}.", found[at], expected[at], at + 1)
         }
@@ -39,7 +45,7 @@ impl Interpreter<'_, '_> {
     /// Applies the expected modifiers to a row that passed [`check_shape`].
     fn fit_row(&self, mut row: Row, found: &[&Type], expected: &[&Type]) -> Result<Row, Error> {
         for ((value, from), to) in row.iter_mut().zip(found).zip(expected) {
-            if to.modifier() >= 0 && from != to {
+            if (to.modifier() >= 0 && from != to) || is_address_as_text(from, to) {
                 *value = cast(self.invocation.context(), value.clone(), from, to, CastContext::Assignment)?;
             }
         }
@@ -77,7 +83,7 @@ impl Interpreter<'_, '_> {
     pub(super) fn output_value(&self) -> Result<Value, Error> {
         let mut values = Vec::from_iter(self.compiled.outputs.iter().map(|slot| self.state.values[*slot].clone()));
         if self.compiled.returns_outputs_as_record {
-            return Ok(Value::record(self.result_type.clone(), values));
+            return Value::bounded_record(self.result_type.clone(), values);
         }
         self.result_record(values.swap_remove(0), RECORD_MISMATCH)
     }
@@ -136,7 +142,11 @@ impl Interpreter<'_, '_> {
         for row in rows {
             let mut row = self.fit_row(row, &found, &expected)?;
             let is_record = result_type.is_record();
-            self.add_row(if is_record { Value::record(result_type.clone(), row) } else { row.swap_remove(0) })?;
+            self.add_row(if is_record {
+                Value::bounded_record(result_type.clone(), row)?
+            } else {
+                row.swap_remove(0)
+            })?;
         }
         Ok(())
     }

@@ -11,7 +11,14 @@ use super::binary::invalid;
 use crate::error::Error;
 use crate::types::{Category, Extended, Type};
 
-type Convert<'a> = &'a dyn Fn(&[u8]) -> Result<Cow<'_, [u8]>, Error>;
+type ConvertText<'a> = &'a dyn Fn(&[u8]) -> Result<Cow<'_, [u8]>, Error>;
+
+#[derive(Clone, Copy)]
+struct Convert<'a> {
+    text: ConvertText<'a>,
+    /// Whether the OIDs in the data give the types of undeclared fields. A client could nest those without a limit.
+    trusts_oids: bool,
+}
 
 impl Charset {
     /// A client's value in binary format, with its text in UTF-8.
@@ -20,7 +27,11 @@ impl Charset {
     /// 22P05 for an unassigned byte, 22P03 for a truncated array or record.
     #[inline]
     pub fn decode_in_binary<'a>(self, bytes: &'a [u8], ty: &Type) -> Result<Cow<'a, [u8]>, Error> {
-        if self.converts() { convert_value(bytes, ty, &|text| self.decode(text)) } else { Ok(Cow::Borrowed(bytes)) }
+        if self.converts() {
+            convert_value(bytes, ty, Convert { text: &|text| self.decode(text), trusts_oids: false })
+        } else {
+            Ok(Cow::Borrowed(bytes))
+        }
     }
 
     /// Converts the text inside the value in binary format at `out[from..]` in place.
@@ -30,7 +41,8 @@ impl Charset {
     #[inline]
     pub fn encode_binary_tail(self, ty: &Type, from: usize, out: &mut BytesMut) -> Result<(), Error> {
         if self.converts()
-            && let Cow::Owned(converted) = convert_value(&out[from..], ty, &|text| self.encode(text))?
+            && let Cow::Owned(converted) =
+                convert_value(&out[from..], ty, Convert { text: &|text| self.encode(text), trusts_oids: true })?
         {
             out.truncate(from);
             out.put_slice(&converted);
@@ -51,7 +63,7 @@ fn is_sent_as_text(ty: &Type) -> bool {
 
 fn convert_value<'a>(bytes: &'a [u8], ty: &Type, convert: Convert<'_>) -> Result<Cow<'a, [u8]>, Error> {
     if is_sent_as_text(ty) {
-        return convert(bytes);
+        return (convert.text)(bytes);
     }
     let (mut rest, mut out) = (bytes, Vec::new());
     if let Type::Array(element) = ty {
@@ -68,7 +80,10 @@ fn convert_value<'a>(bytes: &'a [u8], ty: &Type, convert: Convert<'_>) -> Result
         while !rest.is_empty() {
             let mut oid = take(&mut rest, 4)?;
             out.put_slice(oid);
-            let ty = fields.next().map(|field| field.ty.clone()).or_else(|| Type::from_oid(oid.get_u32()));
+            let ty = fields
+                .next()
+                .map(|field| field.ty.clone())
+                .or_else(|| Type::from_oid(oid.get_u32()).filter(|_| convert.trusts_oids));
             convert_item(&mut rest, &ty.unwrap_or(Type::Bytea), convert, &mut out)?;
         }
     } else if ty.extended() == Some(Extended::Hstore) {

@@ -134,6 +134,7 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
         View {
             query: text(rng),
             names: PinnedNames {
+                has_inet_addresses: rng.random(),
                 database: text(rng),
                 relations: vec![PinnedName { qualifier: Some(text(rng)), oid: rng.random(), ..Default::default() }],
                 ..Default::default()

@@ -1,7 +1,7 @@
 //! Bracket expressions: `[a-z[:digit:]]`.
 
 use super::escapes::Escape;
-use super::{BAD_ESCAPE, Parser, Result, invalid};
+use super::{BAD_CLASS, BAD_ESCAPE, Parser, Result, invalid};
 use crate::functions::regexp::characters::{CharSet, Class};
 use crate::functions::regexp::options::Flavor;
 
@@ -79,7 +79,7 @@ impl<'a> Parser<'a> {
             '[' if self.eat(":") => match Class::named(self.name_until(":]")?) {
                 Some(Class::Lower | Class::Upper) if self.options.ignores_case => Ok(Item::Class(Class::Alpha, false)),
                 Some(class) => Ok(Item::Class(class, false)),
-                None => Err(invalid("invalid character class")),
+                None => Err(invalid(BAD_CLASS)),
             },
             '\\' if self.is(Flavor::Advanced) => match self.escape()? {
                 Escape::Char(code) => Ok(Item::Char(code)),

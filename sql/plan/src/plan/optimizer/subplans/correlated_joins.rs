@@ -70,7 +70,14 @@ impl Optimizer<'_, '_> {
         let startup = (direct.estimate().total + all.total + all.rows * HASH_BUILD) / loops;
         let estimate = Estimate { rows, startup, total: startup + HASH_PROBE + rows * ROW };
         let (keys, values) = self.bind_keys(&equalities, &own, &kept.layout);
-        let materialize = Materialize { id: self.next_id(), input: kept.plan, keys, values, direct: Some(direct.plan) };
+        let materialize = Materialize {
+            id: self.next_id(),
+            input: kept.plan,
+            keys,
+            values,
+            direct: Some(direct.plan),
+            has_choice: false,
+        };
         let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, held);
         self.add_conditions(output, &rest, need).map(Some)
     }

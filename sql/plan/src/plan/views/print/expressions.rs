@@ -1,15 +1,12 @@
 //! Prints the expressions of a query. The forms that table expressions have too are in [`crate::plan::deparse`].
 
-use std::ops::ControlFlow;
-
-use sqlparser::ast::{
-    self, AccessExpr, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments, VisitMut as _,
-};
+use sqlparser::ast::{self, AccessExpr, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::direction;
 use crate::catalog::definition::qualified_name;
 use crate::functions::{BinaryOp, overloads};
 use crate::keywords::quote_ident;
+use crate::parse::syntax::{self, DeepCopy, Rewritten};
 use crate::parse::{ALL_FIELDS, FrameExclusion, fold, is_variadic_marker, long_list};
 use crate::plan::binder::Typed;
 use crate::plan::deparse::{Piece, Printer, Rank};
@@ -30,24 +27,6 @@ fn parts_of(name: &ast::ObjectName) -> Vec<ast::Ident> {
 fn cast_subquery(expr: &ast::Expr) -> Option<&ast::Query> {
     let ast::Expr::Cast { expr, .. } = unnested(expr) else { return None };
     if let ast::Expr::Subquery(query) = unnested(expr) { Some(query) } else { None }
-}
-
-/// Replaces the direct operands of an expression by their printed text.
-struct Operands<'p, 'a> {
-    printer: &'p mut Printer<'a>,
-    is_inside: bool,
-}
-
-impl ast::VisitorMut for Operands<'_, '_> {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
-        if std::mem::replace(&mut self.is_inside, true) {
-            let Some(text) = self.printer.untyped(expr, Rank::Atom) else { return ControlFlow::Break(()) };
-            *expr = raw(text);
-        }
-        ControlFlow::Continue(())
-    }
 }
 
 impl Printer<'_> {
@@ -162,11 +141,20 @@ impl Printer<'_> {
 
     /// Prints a form in the parser's spelling.
     fn with_printed_operands(&mut self, expr: &ast::Expr) -> Option<Piece> {
-        let mut copy = expr.clone();
-        if copy.visit(&mut Operands { printer: self, is_inside: false }).is_break() {
-            return None;
-        }
-        Some((copy.to_string(), Rank::Loose))
+        let mut copy = expr.deep_copy();
+        let (mut is_operand, mut is_printed) = (false, true);
+        syntax::rewrite(&mut copy, &mut |node| {
+            if let Rewritten::BeforeOperands(part) = node
+                && std::mem::replace(&mut is_operand, true)
+                && is_printed
+            {
+                match self.untyped(part, Rank::Atom) {
+                    Some(text) => *part = raw(text),
+                    None => is_printed = false,
+                }
+            }
+        });
+        is_printed.then(|| (copy.to_string(), Rank::Loose))
     }
 
     /// An operand whose type the context decides, so that a literal must stay without one.
@@ -279,7 +267,7 @@ impl Printer<'_> {
     }
 
     fn access_chain(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Option<String> {
-        let mut value = root.clone();
+        let mut value = root.deep_copy();
         // The parser leaves the qualifiers of a subscripted column in the chain.
         if let ast::Expr::Identifier(first) = root {
             let mut parts = vec![first.clone()];
@@ -295,9 +283,13 @@ impl Printer<'_> {
             match access {
                 AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value == ALL_FIELDS => {}
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => {
-                    let root = Box::new(ast::Expr::Nested(Box::new(value.clone())));
-                    let ty =
-                        self.bind(&ast::Expr::CompoundFieldAccess { root, access_chain: chain[..at].to_vec() })?.ty;
+                    let root = Box::new(ast::Expr::Nested(Box::new(value.deep_copy())));
+                    let ty = self
+                        .bind(&ast::Expr::CompoundFieldAccess {
+                            root,
+                            access_chain: chain[..at].iter().map(DeepCopy::deep_copy).collect(),
+                        })?
+                        .ty;
                     let (name, fields) = (fold(name), self.binder.nameable_fields(&ty));
                     let present = fields.iter().find(|(own, _)| *own == name).and_then(|(_, at)| ty.fields()?.get(*at));
                     text = format!("({text}).{}", quote_ident(present.map_or(&name, |field| &field.name)));

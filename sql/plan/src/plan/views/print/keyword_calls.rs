@@ -3,7 +3,9 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
 use crate::functions::{BinaryOp, resolve_binary};
+use crate::plan::binder::Typed;
 use crate::plan::deparse::{Piece, Printer, Rank, operand_type};
+use crate::plan::expression::Expr;
 use crate::plan::operators::like_operator;
 use crate::plan::records::row_items;
 use crate::types::{Category, Type};
@@ -35,13 +37,19 @@ impl Printer<'_> {
                 format!("POSITION(({}) IN ({}))", self.literal_as(part, &ty)?, self.literal_as(text, &ty)?)
             }
             E::Substring { expr: text, substring_from, substring_for, special, shorthand } => {
-                let (ty, from, count) = (self.bind(expr)?.ty, substring_from.as_deref(), substring_for.as_deref());
-                let is_pattern = !shorthand && from.and_then(|it| self.bind(it)).is_some_and(|it| is_textual(&it.ty));
+                let Typed { expr: call, ty, .. } = self.bind(expr)?;
+                let (from, count) = (substring_from.as_deref(), substring_for.as_deref());
+                let is_pattern =
+                    matches!(&call, Expr::Function(function, _) if function.arguments.get(1) == Some(&Type::Text));
                 if *special || *shorthand || (is_pattern && count.is_none()) {
                     let rest = if is_pattern { Type::Text } else { Type::Int32 };
                     let arguments =
                         [(&**text, &ty)].into_iter().chain(from.into_iter().chain(count).map(|it| (it, &rest)));
-                    format!("{}({})", if *shorthand { "substr" } else { "\"substring\"" }, self.list(arguments)?)
+                    format!(
+                        "{}({})",
+                        if *shorthand && !is_pattern { "substr" } else { "\"substring\"" },
+                        self.list(arguments)?
+                    )
                 } else if let (true, Some(pattern), Some(escape)) = (is_pattern, from, count) {
                     let (text, pattern) = (self.literal_as(text, &ty)?, self.literal_as(pattern, &Type::Text)?);
                     format!("SUBSTRING({text} SIMILAR {pattern} ESCAPE {})", self.literal_as(escape, &Type::Text)?)

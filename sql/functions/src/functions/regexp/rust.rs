@@ -1,8 +1,10 @@
-//! Regular expressions as feature level 2 evaluated them: by the `regex` crate, with its syntax and its leftmost-first
-//! matches. Indexes that were built then are maintained this way until they are rebuilt.
+//! Regular expressions in Rust's syntax, which the `regex` crate evaluates with its leftmost-first matches.
+//!
+//! All patterns had this syntax at feature level 2. Indexes store the results, so those must not change.
 
 use regex::{Regex, RegexBuilder};
 
+use super::engine::with_stack_for;
 use super::options::unknown_flag;
 use super::search::Match;
 use super::syntax::invalid;
@@ -11,8 +13,26 @@ use crate::error::Error;
 use crate::functions::ascii_regex;
 
 const COMPILED_BYTES_MAX: usize = 8 << 20;
+/// The memory that parsing may take for a byte of the pattern, and for an escape, which may be a Unicode class.
+const PARSED_BYTES: (usize, usize) = (256, 8 << 10);
+/// Compiling cannot be interrupted, so from this many bytes of pattern other sessions get their own thread meanwhile.
+const LONG_PATTERN: usize = 1 << 10;
+
+/// Selects this syntax. No valid pattern of either syntax begins with it.
+pub(super) const PREFIX: &str = "***rust:";
+
+/// The pattern after [`PREFIX`], if it has that. With the flag `q` all of a pattern is literal text.
+pub(super) fn without_prefix<'a>(pattern: &'a str, flags: &str) -> Option<&'a str> {
+    pattern.strip_prefix(PREFIX).filter(|_| !flags.contains('q'))
+}
 
 pub(super) fn compile(ctype: Ctype, pattern: &str, flags: &str) -> Result<Regex, Error> {
+    quorate_budget::admit(pattern.len() * PARSED_BYTES.0 + pattern.matches('\\').count() * PARSED_BYTES.1)?;
+    let run = || with_stack_for(pattern, || build(ctype, pattern, flags));
+    if pattern.len() < LONG_PATTERN { run() } else { quorate_budget::aside(run) }
+}
+
+fn build(ctype: Ctype, pattern: &str, flags: &str) -> Result<Regex, Error> {
     let (mut ignores_case, mut prefixed) = (false, String::new());
     for flag in flags.chars() {
         match flag {
