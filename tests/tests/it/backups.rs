@@ -19,6 +19,13 @@ use quorate_tests::wait::eventually;
 use crate::distribution::{ALL_KINDS, contents, refused};
 use crate::topology::fill;
 
+/// Writes an encryption key, and returns its path.
+fn write_key(folder: &std::path::Path, number: u8) -> String {
+    let path = folder.join(format!("key{number}"));
+    std::fs::write(&path, [number; 32]).unwrap();
+    path.display().to_string()
+}
+
 async fn reply(grid: &Grid, line: &str) -> DbBackupReply {
     serde_json::from_str(&grid.admin().must(&format!("--json {line}")).await).unwrap()
 }
@@ -207,11 +214,7 @@ async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_k
 async fn a_continuous_backup_keeps_up_with_an_s3_that_fails_is_slow_and_cuts_answers_off() {
     use Service::{CutOff, Denying, Failing, Good, Slow};
     let (grid, s3, folder) = (Grid::start().await, S3::start().await, tempfile::tempdir().unwrap());
-    let [key, other_key] = [1, 2].map(|number| {
-        let path = folder.path().join(format!("key{number}"));
-        std::fs::write(&path, [number; 32]).unwrap();
-        path.display().to_string()
-    });
+    let [key, other_key] = [1, 2].map(|number| write_key(folder.path(), number));
     let (mut session, location) = (grid.session(1), s3.location());
     session.batch("CREATE TABLE secret (id int PRIMARY KEY, v text); INSERT INTO secret VALUES (0, '')").await.unwrap();
     s3.serve(&[Denying]);

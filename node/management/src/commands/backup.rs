@@ -101,6 +101,9 @@ pub enum BackupError {
     /// A name, and the database that the ID after it belongs to.
     #[error("That ID belongs to {1}, not to a database named {0}")]
     WrongId(String, String),
+    /// The folder.
+    #[error("The backups in folder {0} cannot be read, and may belong to another database")]
+    Unidentified(String),
     /// The limit.
     #[error("The grid already has continuous backups to {0} locations")]
     TooManyGridBackups(usize),
@@ -116,7 +119,7 @@ impl BackupError {
             Self::NoJob(_) => 61,
             Self::BeingCreated(_) => 64,
             Self::GridInUse(_) => 65,
-            Self::Ambiguous(..) | Self::Renamed(..) | Self::WrongId(..) => 66,
+            Self::Ambiguous(..) | Self::Renamed(..) | Self::WrongId(..) | Self::Unidentified(_) => 66,
             Self::TooManyGridBackups(_) => 67,
         }
     }
@@ -147,6 +150,7 @@ impl BackupError {
                 "Name the database as NAME@ID. List all backups: quorate-admin dbRestore -from LOCATION -list"
                     .to_owned()
             }
+            Self::Unidentified(_) => "Give their key with -keyFile".to_owned(),
             Self::TooManyGridBackups(_) => "End one: quorate-admin gridBackup -to LOCATION -cancel".to_owned(),
             Self::NoJob(name) => format!("List the jobs: quorate-admin dbBackup {name}"),
         }

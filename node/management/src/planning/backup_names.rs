@@ -114,6 +114,19 @@ impl LocationIndex<'_> {
         name.map_or(name_in_folder(folder), String::as_str)
     }
 
+    /// Whether a folder's database has been renamed, and no job writes to the folder. Below feature level 4, its later
+    /// backups went to the folder of its new name, which yet another database may have taken over.
+    pub(crate) fn may_be_abandoned(&self, folder: &str) -> bool {
+        self.name_of_folder(folder) != name_in_folder(folder) && self.writers(folder).next().is_none()
+    }
+
+    /// Whether a selector is a plain name, and nothing connects a folder with any other name.
+    pub(crate) fn is_known_only_as(&self, folder: &str, selector: Selector<'_>) -> bool {
+        let writers = self.writers(folder).map(|(database, _)| database.name.as_str());
+        let mut names = writers.chain([name_in_folder(folder), self.name_of_folder(folder)]);
+        selector.id.is_none() && names.all(|name| name == selector.name)
+    }
+
     /// Whether a job, a description or the folder's name says that a selected database is backed up to it.
     pub(crate) fn expects(&self, folder: &str, selector: Selector<'_>) -> bool {
         let id = self.description(folder).map(|it| short_id(it.grid.uuid, it.database));

@@ -260,7 +260,7 @@ impl<P: Port> AdminService<P> {
         }
         let index = self.read_index(&model, location_root(&asked.location, asked.key_file.as_ref())?).await?;
         let mut found = self.find_backups(&index, selector, Depth::All).await?;
-        found.check_deletable(selector).map_err(Refused::from)?;
+        found.spare_presumed(&index, selector).and_then(|()| found.check_deletable(selector)).map_err(Refused::from)?;
         found.notes.extend(found.series.iter().map(|series| match series.owner.identity {
             Some(_) => format!("Database {}, in folder {}", series.owner.label(), series.folder),
             None => format!(

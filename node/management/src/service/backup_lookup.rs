@@ -1,7 +1,8 @@
 //! Finds the backups of a database at a location, by the rules of `planning::backup_names`.
 //!
 //! A folder can hold hundreds of thousands of backups, so a search begins with the folders in which the database is
-//! expected. It lists the whole location only if those are empty or hold the backups of another database.
+//! expected. It lists the whole location only if those are empty, hold the backups of another database, or may have
+//! been abandoned after a rename.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ pub(super) struct Series {
     pub(super) folder: String,
     /// The oldest first.
     pub(super) backups: Vec<pb::StoredBackup>,
+    /// The names of those whose manifests cannot be read, and that are only presumed to be the owner's.
+    presumed: BTreeSet<String>,
 }
 
 /// The result of a search.
@@ -92,6 +95,27 @@ impl Found {
         Ok(())
     }
 
+    /// Spares the backups that cannot be read and may be another database's. Refuses a deletion of only such backups.
+    pub(super) fn spare_presumed(
+        &mut self,
+        index: &LocationIndex<'_>,
+        selector: Selector<'_>,
+    ) -> Result<(), BackupError> {
+        let mut spared = None;
+        for Series { folder, backups, presumed, .. } in &mut self.series {
+            if presumed.is_empty() || index.is_known_only_as(folder, selector) {
+                continue;
+            }
+            backups.retain(|backup| !presumed.contains(&backup.name));
+            let owner = Owner { name: name_in_folder(folder).to_owned(), identity: None, exists: false };
+            self.others.push((folder.clone(), owner));
+            self.notes.push(format!("The backups in folder {folder} that need another key or are damaged are kept"));
+            spared = Some(folder.clone());
+        }
+        self.series.retain(|series| !series.backups.is_empty());
+        spared.filter(|_| self.series.is_empty()).map_or(Ok(()), |folder| Err(BackupError::Unidentified(folder)))
+    }
+
     /// Refuses a name under which only databases with other names were backed up.
     fn check_not_renamed(&self, selector: Selector<'_>) -> Result<(), BackupError> {
         let former = self.others.iter().filter(|(folder, _)| name_in_folder(folder) == selector.name);
@@ -140,11 +164,21 @@ impl<P: Port> AdminService<P> {
         let runs = self.port.stored(&index.root.with_folder(folder), depth).await?;
         // An unreadable backup stays in the list, so that selecting it fails instead of restoring an older one.
         let presumed = runs.iter().rev().find_map(|run| run.identity);
-        let mut by_owner = BTreeMap::<Owner, Vec<_>>::new();
+        let mut by_owner = BTreeMap::new();
         for run in runs {
-            by_owner.entry(index.owner(folder, run.identity.or(presumed))).or_default().extend(run.backups);
+            let series =
+                by_owner.entry(index.owner(folder, run.identity.or(presumed))).or_insert_with_key(|owner| Series {
+                    owner: owner.clone(),
+                    folder: folder.to_owned(),
+                    backups: Vec::new(),
+                    presumed: BTreeSet::new(),
+                });
+            if run.identity.is_none() {
+                series.presumed.extend(run.backups.iter().map(|backup| backup.name.clone()));
+            }
+            series.backups.extend(run.backups);
         }
-        Ok(by_owner.into_iter().map(|(owner, backups)| Series { owner, folder: folder.to_owned(), backups }).collect())
+        Ok(by_owner.into_values().collect())
     }
 
     /// The backups of the selected databases. With [`Depth::Latest`], older ones may be missing.
@@ -160,7 +194,8 @@ impl<P: Port> AdminService<P> {
         let expected = all.iter().filter(|folder| index.expects(folder, selector) || may_hold_earlier(folder));
         let expected = Vec::from_iter(expected.cloned());
         let mut found = self.search(index, selector, expected, depth).await?;
-        if found.series.is_empty() || !found.others.is_empty() {
+        let may_have_moved = found.series.iter().any(|series| index.may_be_abandoned(&series.folder));
+        if found.series.is_empty() || !found.others.is_empty() || may_have_moved {
             found = self.search(index, selector, all, Depth::All).await?;
         }
         found.check_not_renamed(selector)?;

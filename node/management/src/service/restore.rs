@@ -189,8 +189,9 @@ impl<P: Port> AdminService<P> {
         let index = self.read_index(&model, location_root(&asked.location, asked.key_file.as_ref())?).await?;
         let depth = RestorePoint { epoch: None, time_ms: asked.time_ms }.depth();
         let mut plan = self.plan_grid_restore(asked, &index, depth).await?;
-        // Another database may have taken over the folder of a missing one.
-        if depth == Depth::Latest && !plan.missing.is_empty() {
+        // Another database may have taken over the folder of a missing or renamed one.
+        let may_have_moved = index.folders.keys().any(|folder| index.may_be_abandoned(folder));
+        if depth == Depth::Latest && (!plan.missing.is_empty() || may_have_moved) {
             plan = self.plan_grid_restore(asked, &index, Depth::All).await?;
         }
         let Plan { restore, missing, notes } = plan;

@@ -3,7 +3,7 @@
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Gateways, Session};
 
-use super::{destroy, reply};
+use super::{destroy, reply, write_key};
 use crate::distribution::refused;
 
 async fn small_grid() -> Grid {
@@ -101,5 +101,29 @@ async fn databases_that_had_one_name_are_told_apart() {
     administer(&grid, &["DROP DATABASE demo WITH (FORCE)", "ALTER DATABASE archive RENAME TO demo"]).await;
     refused(&grid, &format!("dbBackupDelete demo {from} -all"), "is ambiguous").await;
     assert_eq!(restored(&grid, &format!("demo {from}")).await, "second");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_spares_encrypted_backups_that_may_be_another_databases() {
+    let (grid, folder) = (small_grid().await, tempfile::tempdir().unwrap());
+    let [from, to] = ["-from", "-to"].map(|option| format!("{option} {}", folder.path().display()));
+    let keys = tempfile::tempdir().unwrap();
+    let [first_key, second_key] = [1, 2].map(|number| format!("-keyFile {}", write_key(keys.path(), number)));
+    create(&grid, "app", "first").await;
+    grid.admin().must(&format!("dbBackup app {to} {first_key}")).await;
+    administer(&grid, &["DROP DATABASE app WITH (FORCE)"]).await;
+    create(&grid, "app", "second").await;
+    grid.admin().must(&format!("dbBackup app {to} {second_key}")).await;
+    assert_eq!(reply(&grid, &format!("dbBackupDelete app {from} -all -dryRun")).await.stored.len(), 2);
+
+    let second = reply(&grid, &format!("dbRestore app {from} -list {second_key}")).await.databases.remove(0).id;
+    let by_id = format!("dbBackupDelete app@{second} {from} -all -dryRun {second_key}");
+    assert_eq!(reply(&grid, &by_id).await.stored.len(), 1);
+
+    administer(&grid, &["ALTER DATABASE app RENAME TO archive"]).await;
+    refused(&grid, &format!("dbBackupDelete archive {from} -all"), "may belong to another database").await;
+    assert_eq!(reply(&grid, &format!("dbBackupDelete archive {from} -all {second_key}")).await.stored.len(), 1);
+    assert_eq!(restored(&grid, &format!("app {from} {first_key}")).await, "first");
     grid.finish().await;
 }
