@@ -44,9 +44,14 @@ impl Backoff {
     }
 }
 
-/// Whether a statement was refused because its object, or the table's primary key, exists.
-fn is_duplicate(error: &Error) -> bool {
-    matches!(error.code(), Some("42P06" | "42P07" | "42P16" | "42710" | "42723"))
+/// Whether a statement of a dump gets this SQLSTATE when it runs a second time.
+fn is_duplicate(sql: &str, code: Option<&str>) -> bool {
+    match code {
+        Some("42P06" | "42P07" | "42P16" | "42710" | "42723") => true,
+        Some("42809") => sql.contains(" ATTACH PARTITION "),
+        Some("55000") => sql.contains(" ADD GENERATED "),
+        _ => false,
+    }
 }
 
 impl Session {
@@ -71,10 +76,10 @@ impl Session {
             match self.query(sql).await {
                 Ok(_) => return Ok(()),
                 // A build that fails removes its index, so the statement runs once more after it.
-                Err(error) if may_exist && is_duplicate(&error) => {
+                Err(error) if may_exist && is_duplicate(sql, error.code()) => {
                     self.await_builds().await?;
                     match self.query(sql).await {
-                        Err(error) if !is_duplicate(&error) => backoff.pause(error).await?,
+                        Err(error) if !is_duplicate(sql, error.code()) => backoff.pause(error).await?,
                         _ => return Ok(()),
                     }
                 }

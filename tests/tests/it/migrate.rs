@@ -91,7 +91,7 @@ async fn an_index_build_that_an_outage_interrupts_is_awaited() {
     })
     .await;
     (2..=3).for_each(|number| grid.instance(number).signal("STOP"));
-    await_line("Retrying: the outcome of").await;
+    await_line("Retrying: the outcome of the schema change").await;
     (2..=3).for_each(|number| grid.instance(number).signal("CONT"));
     await_line("is ready").await;
     assert!(child.wait().await.unwrap().success());
