@@ -266,7 +266,10 @@ fn deep_expressions_are_refused_not_overflowed() {
     assert_eq!(code(&format!("select {}1{}", "(".repeat(140), ")".repeat(140))), Ok(()));
     assert_eq!(code(&format!("select {}1{}", "(".repeat(100_000), ")".repeat(100_000))), too_deep);
     assert_eq!(code(&format!("select true{}", " and true".repeat(990))), Ok(()));
-    assert_eq!(code(&format!("select true{}", " or 1 = 2".repeat(900))), Ok(()));
+    assert_eq!(code(&format!("select true{}", " or 1 + 1 = 3".repeat(5000))), Ok(()));
+    assert_eq!(code(&format!("select true{}", " or (1 = 2 and 2 = 3)".repeat(20_000))), Ok(()));
+    assert_eq!(code(&format!("select true{}", " or true".repeat(100_000))), too_deep);
+    assert_eq!(code(&format!("create view v as select true{}", " or true".repeat(1001))), too_deep);
     assert_eq!(code(&format!("select {}1{}", "abs(".repeat(120), ")".repeat(120))), Ok(()));
     assert_eq!(code(&format!("select {}1{}", "(select ".repeat(60), ")".repeat(60))), Ok(()));
     assert_eq!(code(&format!("select {}1", "- ".repeat(3000))), too_deep);

@@ -20,6 +20,9 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
     // Operators so far at each level of parentheses; a comma begins anew.
     let mut chains = vec![Chain::default()];
     let mut total = 0;
+    // The binder reads the operands of AND and OR in a loop, so only the limit in `depth` applies to them. But earlier
+    // releases, which count them, must be able to read every stored definition.
+    let is_definition = matches!(tokens.first().map(super::compat::keyword), Some(Keyword::CREATE | Keyword::ALTER));
     for token in tokens {
         let chain = chains.last_mut().expect("the outermost level stays");
         let before = chain.depth();
@@ -36,20 +39,18 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
                 continue;
             }
             Token::Comma => *chain = Chain::default(),
-            Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq => chain.comparisons += 1,
             Token::Number(..)
             | Token::SingleQuotedString(_)
             | Token::EscapedStringLiteral(_)
             | Token::Placeholder(_)
             | Token::Period => {}
-            Token::Word(_) if super::dialect::is_isnull(token) => chain.others += 1,
+            Token::Word(_) if super::dialect::is_isnull(token) => chain.operators += 1,
             Token::Word(word) => match word.keyword {
-                // Behind them, comparisons begin anew.
                 Keyword::AND | Keyword::OR => {
-                    chain.longest = chain.longest.max(chain.comparisons);
-                    chain.comparisons = 0;
-                    chain.others += 1;
+                    chain.connectives += usize::from(is_definition);
+                    chain.operators = 0;
                 }
+                Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT => chain.connectives += 1,
                 Keyword::IS
                 | Keyword::NOT
                 | Keyword::LIKE
@@ -58,13 +59,10 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
                 | Keyword::BETWEEN
                 | Keyword::COLLATE
                 | Keyword::AT
-                | Keyword::NOTNULL
-                | Keyword::UNION
-                | Keyword::EXCEPT
-                | Keyword::INTERSECT => chain.others += 1,
+                | Keyword::NOTNULL => chain.operators += 1,
                 _ => {}
             },
-            _ => chain.others += 1,
+            _ => chain.operators += 1,
         }
         total = total + chain.depth() - before;
         if total > MAX_OPERATORS {
@@ -78,17 +76,16 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
 /// Operators of one level of parentheses since the last comma.
 #[derive(Default)]
 struct Chain {
-    others: usize,
-    /// Since the last AND or OR.
-    comparisons: usize,
-    /// The most comparisons between two of them.
-    longest: usize,
+    /// Set operations, and AND and OR where they count.
+    connectives: usize,
+    /// The others, since the last AND or OR.
+    operators: usize,
 }
 
 impl Chain {
     /// How many levels of the syntax tree it can make.
     fn depth(&self) -> usize {
-        self.others + self.longest.max(self.comparisons)
+        self.connectives + self.operators
     }
 }
 

@@ -7,6 +7,9 @@ use quorate_sql::cast::{CastContext, can_cast};
 use super::dependent::{Frame, engine_takes};
 use super::*;
 
+/// The engine takes quadratic time to simplify a longer AND or OR, and cannot be interrupted meanwhile.
+const JUNCTION_PARTS_MAX: usize = 64;
+
 /// Whether working it out for a row that others exclude may be an error.
 fn may_fail(expr: &Expr) -> bool {
     let mut found = false;
@@ -94,7 +97,8 @@ impl Translator {
 
     fn junction(&mut self, parts: &[Expr], and: bool, of_conditions: bool) -> Result<EngineExpr, Error> {
         // The engine may work out all parts for all rows; the SQL engine stops at the part that decides.
-        if parts.iter().skip(1).any(may_fail) && !parts.iter().any(Expr::has_subquery) {
+        let is_long = parts.len() > JUNCTION_PARTS_MAX;
+        if (is_long || parts.iter().skip(1).any(may_fail)) && !parts.iter().any(Expr::has_subquery) {
             let whole = if and { Expr::And(parts.to_vec()) } else { Expr::Or(parts.to_vec()) };
             return self.compiled(&whole, &Type::Bool);
         }

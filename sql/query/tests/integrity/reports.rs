@@ -274,3 +274,16 @@ fn many_groups_in_key_order_need_no_hash_table() {
         assert_eq!(answer(session, sql).await.unwrap(), expected);
     });
 }
+
+#[test]
+fn thousands_of_alternatives_run_on_both_executors() {
+    in_session(async |session| {
+        run(session, "CREATE TABLE k (id int PRIMARY KEY, n int); INSERT INTO k VALUES (1, 1), (2, 3)").await.unwrap();
+        let alternatives = Vec::from_iter((0..3000).map(|n| format!("(a.id = {n} AND b.n = {n})"))).join(" OR ");
+        for executor in ["rows", "batches"] {
+            run(session, &format!("SET quorate.executor = {executor}")).await.unwrap();
+            let sql = format!("SELECT a.id FROM k a JOIN k b USING (id) WHERE {alternatives}");
+            assert_eq!(answer(session, &sql).await.unwrap(), "[[Int32(1)]]", "{executor}");
+        }
+    });
+}

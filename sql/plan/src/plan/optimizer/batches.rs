@@ -30,6 +30,22 @@ pub(super) fn support(node: &Node) -> Support {
     support_within(node, 0)
 }
 
+/// Whether the batch executor would have to nest more operands of AND or OR than it can plan in time.
+fn has_long_junction(node: &Node) -> bool {
+    const PARTS_MAX: usize = 1000;
+    let mut found = matches!(node, Node::Filter { conditions, .. } | Node::Join { on: conditions, .. }
+        if conditions.len() > PARTS_MAX);
+    for expr in node.own_expressions() {
+        expr.walk(&mut |part| {
+            // Without a subquery, it evaluates a long one as a single function.
+            if let Expr::And(parts) | Expr::Or(parts) = part {
+                found |= parts.len() > PARTS_MAX && part.has_subquery();
+            }
+        });
+    }
+    found
+}
+
 /// `levels` counts the correlated subqueries around the node.
 fn support_within(node: &Node, levels: usize) -> Support {
     // The row executor runs the leaves, so they may call routines, but a restart must not repeat any effects.
@@ -37,7 +53,7 @@ fn support_within(node: &Node, levels: usize) -> Support {
         Node::Rows(plan) => plan.repeats_effects(),
         _ => node.own_expressions().into_iter().any(Expr::calls_routine),
     };
-    if has_calls {
+    if has_calls || has_long_junction(node) {
         return Support::None;
     }
     let expressions = match node {
