@@ -30,7 +30,7 @@ pub(super) struct Stages {
 
 impl AggregateCall {
     pub(super) fn inherits_order(&self) -> bool {
-        matches!(self.function.name.as_str(), "string_agg" | "array_agg") && self.order_by.is_empty() && !self.distinct
+        self.function.name.ends_with("_agg") && self.order_by.is_empty() && !self.distinct
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! EXISTS and IN become joins where they are conditions; elsewhere a subquery is one value, made by an aggregate if its form does not say that it has one row.
 
-use quorate_sql::cast::{CastContext, can_cast};
+use quorate_sql::cast::{CastContext, can_cast, common_type, resolve_cast};
 
 use super::dependent::{Frame, engine_takes};
 use super::*;
@@ -134,8 +134,8 @@ impl Translator {
             {
                 let member = &members[0];
                 let element_type = element_type(member, &subquery.plan);
-                let operand = comparable(self.expression(&member.operand, &member.equal.left)?, &member.equal.left);
-                let operand = widened(operand, &member.equal.left, &element_type);
+                let operand = self.expression(&member.operand, &member.equal.left)?;
+                let operand = self.comparable_with(operand, &member.equal.left, &element_type)?;
                 let relation = self.by_engine(&subquery.plan)?;
                 let (element, relation) = self.over(relation, |this| this.element(member, &element_type, 0))?;
                 let name = self.name();
@@ -170,7 +170,19 @@ impl Translator {
             None => Expr::Column(place),
         };
         let element = self.expression(&element, ty)?;
-        Ok(widened(comparable(element, ty), ty, &member.equal.left))
+        self.comparable_with(element, ty, &member.equal.left)
+    }
+
+    /// A value of the type `own` in a form that the engine can compare with one of the type `other`.
+    fn comparable_with(&self, value: EngineExpr, own: &Type, other: &Type) -> Result<EngineExpr, Error> {
+        // Equal dates and timestamps, for example, have different forms.
+        let common = common_type("IN", &[own.clone(), other.clone()]).ok().filter(|_| !alike(own, other));
+        let Some(common) = common.filter(|common| !common.same_base(own)) else {
+            return Ok(widened(comparable(value, own), own, other));
+        };
+        let cast = Expr::Cast(Box::new((resolve_cast(own, &common, CastContext::Implicit)?, Expr::Column(0))));
+        let function = Compiled::function(cast, vec![own.clone()], common.clone(), self.shared.clone());
+        Ok(comparable(EngineExpr::ScalarFunction(ScalarFunction::new_udf(function, vec![value])), &common))
     }
 
     /// Whether an operand of IN equals a column of the row at hand.
@@ -183,8 +195,7 @@ impl Translator {
         let own = self.scopes.last().and_then(|scope| scope.types.get(place)).cloned();
         let own = own.ok_or_else(|| Error::internal("IN of a column that is not there"))?;
         let ty = if member.cast.is_some() { member.equal.right.clone() } else { own };
-        let left = &member.equal.left;
-        let operand = widened(comparable(operand, left), left, &ty);
+        let operand = self.comparable_with(operand, &member.equal.left, &ty)?;
         Ok(operand.eq(self.element(member, &ty, place)?))
     }
 
