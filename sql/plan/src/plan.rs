@@ -51,6 +51,7 @@ mod calls;
 mod chains;
 mod choice;
 pub mod collation;
+mod conjunct_order;
 mod copy;
 mod corrections;
 mod create_as;

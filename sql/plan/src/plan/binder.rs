@@ -533,6 +533,7 @@ impl<'a> Binder<'a> {
             }
             if clause == Clause::Where {
                 binder.look_up_by_ctid(&mut bound)?;
+                super::conjunct_order::move_safe_first(&mut bound);
             }
             Ok(bound)
         })

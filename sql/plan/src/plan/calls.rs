@@ -535,7 +535,7 @@ impl Binder<'_> {
         let plan = self.subquery(query)?;
         let exists = match plan.correlated() {
             Ok(plan) => Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Exists, plan, ty: Type::Bool })),
-            Err(plan) => self.subquery_slot(Prerequisite::Exists(plan), start),
+            Err(plan) => self.subquery_slot(Prerequisite::Exists(Box::new(plan.for_existence())), start),
         };
         Ok(Typed::new(if negated { Expr::Not(Box::new(exists)) } else { exists }, Type::Bool))
     }

@@ -116,6 +116,23 @@ pub struct SortKey {
 }
 
 impl SelectPlan {
+    /// The query of an uncorrelated EXISTS, without the select list and the order where those decide nothing.
+    pub(super) fn for_existence(mut self) -> SelectPlan {
+        // PostgreSQL evaluates the select list of some grouped, limited and other complex queries.
+        let is_plain = self.grouping.is_none() && self.limit.is_none() && !matches!(self.source, Source::Relational(_));
+        if self.offset.is_some() || self.locks_rows() || (!is_plain && self.is_volatile()) {
+            return self;
+        }
+        let columns = [Column::plain("?column?", Type::Bool)].into();
+        if let Source::Relational(node) = &mut self.source {
+            let Node::Project { output, .. } = &mut **node else { return self };
+            *output = vec![(Expr::boolean(true), Type::Bool)];
+            return SelectPlan::of_node(node.take(), columns);
+        }
+        let (output, hidden, order_by) = (vec![Expr::boolean(true)], Vec::new(), Vec::new());
+        SelectPlan { output, columns, hidden, distinct: false, order_by, ..self }
+    }
+
     /// A query that gives no rows, whatever its expressions are: they need not be worked out, nor be of a kind that can be.
     fn without_rows(columns: Arc<[Column]>) -> SelectPlan {
         SelectPlan {
