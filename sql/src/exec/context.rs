@@ -229,6 +229,7 @@ impl EvalContext for StatementContext {
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
         check_privilege(name, self.rights()?.is_superuser)?;
         let (name, scope) = (name.to_lowercase(), if local { SetScope::Local } else { SetScope::Session });
+        self.refuse_identity_change(&name)?;
         Ok(self
             .change_settings(|settings| settings.set_text(scope, &name, Some(value)))?
             .get(&name)
@@ -481,11 +482,17 @@ impl StatementContext {
             } else {
                 return Ok(());
             };
-            if self.nesting.definer.is_some() {
-                return Err(denied(format!("cannot set parameter \"{name}\" within security-definer function")));
-            }
+            self.refuse_identity_change(name)?;
             self.identity.current_rights(&*self.database, new).map(drop)
         })
+    }
+
+    /// 42501 within a SECURITY DEFINER routine for a setting that chooses the user, even if it keeps its value.
+    pub(super) fn refuse_identity_change(&self, name: &str) -> Result<(), Error> {
+        if self.nesting.definer.is_some() && matches!(name, "role" | "session_authorization") {
+            return Err(denied(format!("cannot set parameter \"{name}\" within security-definer function")));
+        }
+        Ok(())
     }
 
     /// Counts what the statement does with a table.

@@ -3,6 +3,7 @@
 //! A relation that is a stored table notes every column to which its level gives a place, so no clause can forget to.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::binder::Binder;
@@ -12,13 +13,18 @@ use crate::catalog::{Acl, Address, Catalog, Part, Rights, Table, denied, system_
 use crate::error::Error;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
-/// Positions of the columns of one relation that a statement names.
+/// Positions of the columns of one relation that a statement names, and whether it names a system column.
 #[derive(Clone, Debug, Default)]
-pub struct Named(Arc<Mutex<BTreeSet<usize>>>);
+pub struct Named(Arc<Mutex<BTreeSet<usize>>>, Arc<AtomicBool>);
 
 impl Named {
     pub(super) fn note(&self, columns: impl IntoIterator<Item = usize>) {
         locked(&self.0).extend(columns);
+    }
+
+    /// No column privilege covers a system column.
+    pub(super) fn note_system_column(&self) {
+        self.1.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn positions(&self) -> Vec<usize> {
@@ -133,8 +139,10 @@ impl Need {
                 .filter_map(own)
                 .all(|at| rights.has(acl, *privileges, |id| id == table.columns[at].id))
         };
+        let on_table = || rights.has(acl, *privileges, |_| false);
         let is_allowed = match on {
-            On::Table => rights.has(acl, *privileges, |_| false),
+            On::Columns(named) | On::OnlyColumns(named) if named.1.load(Ordering::Relaxed) => on_table(),
+            On::Table => on_table(),
             On::Columns(named) => on_each(named) && rights.has(acl, *privileges, |_| true),
             On::OnlyColumns(named) => on_each(named),
         };

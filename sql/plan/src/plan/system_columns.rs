@@ -96,6 +96,7 @@ impl Binder<'_> {
             }
         };
         let (found, is_returning) = (&level.relations[relation], level.scope.clause == Clause::Returning);
+        found.named.iter().for_each(super::needs::Named::note_system_column);
         // A historical snapshot may have other columns.
         let is_same = |table: &Table| {
             table.columns.iter().map(|it| it.number()).eq(found.columns.iter().map(|it| it.number).filter(|it| *it > 0))

@@ -146,6 +146,7 @@ impl Invocation<'_> {
         if needs_superuser(name) {
             check_privilege(name, self.context.rights()?.is_superuser)?;
         }
+        self.context.refuse_identity_change(name)?;
         self.context.change_settings(|settings| settings.set(scope, name, value)).map(drop)
     }
 }
