@@ -197,8 +197,8 @@ impl Triggers {
             if trigger.time != time {
                 continue;
             }
-            if let Some(new) = &mut new {
-                // They are computed after the last trigger.
+            if let (Some(_), Some(new)) = (old, &mut new) {
+                // They are computed after the last trigger. A row that comes from another partition brings them along.
                 self.target.generated.iter().for_each(|(position, _)| new[*position] = Value::Null);
             }
             let given = new.as_deref().map(Vec::as_slice);

@@ -149,11 +149,13 @@ impl Changes<'_> {
     async fn move_row(
         &mut self,
         old: Found,
-        new: Row,
+        mut new: Row,
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (run, has_effects, new) = (self.run, self.has_effects, self.in_named_order(new, 1));
+        let (run, has_effects) = (self.run, self.has_effects);
+        self.writer().generate(&mut new, &run.context)?;
+        let new = self.in_named_order(new, 1);
         let destination = self.partition_writer()?.route(&new, run)?;
         if !self.before_row(Some(&old), None, transaction).await? {
             return Ok(());
