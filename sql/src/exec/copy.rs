@@ -54,11 +54,13 @@ impl CopyInState {
         };
         let (calling, plain): (Vec<_>, Vec<_>) =
             (0..plan.defaults.len()).partition(|column| plan.defaults[*column].calls_routine());
-        let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], KeyCheck::Storage, run);
+        // A savepoint cannot recover from a duplicate key that only the commit finds.
+        let check = if run.context.nesting.below_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
+        let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run);
         let triggers =
             Triggers::of(&plan.target, &[TriggerEvent::Insert], &run.context).filter(|_| partitions.is_none());
         // A duplicate key must be reported before AFTER triggers fire.
-        let check = if triggers.is_some() { KeyCheck::Statement } else { KeyCheck::Storage };
+        let check = if triggers.is_some() { KeyCheck::Statement } else { check };
         let has_effects = plan.target.has_effects()
             || plan.defaults.iter().any(Expr::has_effects)
             || plan.filter.as_ref().is_some_and(Expr::has_effects)

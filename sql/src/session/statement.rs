@@ -60,6 +60,7 @@ pub(super) struct Surroundings {
     pub(super) read_only: bool,
     /// The whole block reads the past.
     in_past: bool,
+    has_savepoint: bool,
     /// Whether the transaction commits with the statement.
     pub(super) commits: bool,
     /// And has done nothing before it.
@@ -92,7 +93,7 @@ impl Surroundings {
             format,
             settings: self.settings.clone(),
             top_level: Arc::new(TopLevel::new(self.settings_mark.clone())),
-            nesting: Nesting { reads_past: self.in_past, ..Nesting::default() },
+            nesting: Nesting { reads_past: self.in_past, below_savepoint: self.has_savepoint, ..Nesting::default() },
             identity: self.identity.clone(),
             catalog: catalog.clone(),
             read_only: self.read_only,
@@ -122,6 +123,7 @@ impl Session {
             cancel: self.cancel.clone(),
             read_only: self.settings.read_only() || self.past.is_some(),
             in_past: self.past.is_some(),
+            has_savepoint: !self.savepoints.is_empty(),
             commits: false,
             alone: false,
             is_cursor: false,

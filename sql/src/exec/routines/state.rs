@@ -46,6 +46,8 @@ pub(crate) struct Nesting {
     pub within_ddl: bool,
     /// Its errors may be caught, so it cannot leave duplicate keys for the commit to find.
     pub in_subtransaction: bool,
+    /// The client has a savepoint to recover from its errors.
+    pub below_savepoint: bool,
     /// It runs synchronously, without a transaction.
     pub has_no_tables: bool,
 }
