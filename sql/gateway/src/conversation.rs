@@ -11,7 +11,6 @@ use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::format::Charset;
 use quorate_sql::session::{CommandTag, Execution, Notification, RowStream, Session, TransactionStatus};
-use quorate_sql::types::Type;
 
 use crate::extended::Portals;
 use crate::giving_way::Pace;
@@ -366,9 +365,7 @@ impl Conversation {
             self.report_notices();
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
             for (at, column) in rows.columns().iter().enumerate() {
-                if matches!(column.ty.element().unwrap_or(&column.ty), Type::Regclass | Type::Regtype)
-                    && !formats.is_binary(at)
-                {
+                if column.ty.is_named_by_catalog() && !formats.is_binary(at) {
                     batch
                         .iter_mut()
                         .filter_map(|row| row.get_mut(at))

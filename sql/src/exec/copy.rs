@@ -8,17 +8,19 @@ use self::input::CopyInput;
 use super::partition_writer::PartitionWriter;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::Triggers;
-use super::{Run, SelectStream, StatementEnd, evaluate};
+use super::{Run, SelectStream, StatementContext, StatementEnd, evaluate};
 use crate::answer::Column;
+use crate::cast::{CastContext, cast};
 use crate::error::Error;
 use crate::format::copy::{CopyOptions, write_record};
-use crate::format::{Charset, FormatSettings, copy_binary, encode_binary, encode_text};
+use crate::format::{Charset, copy_binary, encode_binary, encode_text};
 use crate::parse::ddl::TriggerEvent;
 use crate::plan::expression::Expr;
 use crate::plan::routine_call::Calls as _;
 use crate::plan::select::SelectPlan;
 use crate::plan::write::CopyInPlan;
 use crate::storage::Transaction;
+use crate::types::Type;
 use crate::value::{Row, Value};
 
 /// COPY FROM under way.
@@ -170,7 +172,7 @@ impl CopyInState {
         if plan.target.table.has_storage() {
             self.writer.change(None, Some(&mut row[..]), &run.context, transaction).await?;
         } else {
-            Box::pin(self.writer.complete(row, &run.context, transaction)).await?;
+            Box::pin(self.writer.complete(None, row, &run.context, transaction)).await?;
         }
         if self.has_effects {
             Box::pin(self.writer.write_held(transaction)).await?;
@@ -184,7 +186,7 @@ impl CopyInState {
 
     /// The next line as a whole row.
     fn row(&mut self, plan: &CopyInPlan, run: &Run, last: bool) -> Result<Option<Vec<Value>>, Error> {
-        let Some(mut row) = self.input.next_row(plan, &self.defaults, &run.context.format, last)? else {
+        let Some(mut row) = self.input.next_row(plan, &self.defaults, &run.context, last)? else {
             return Ok(None);
         };
         for column in &self.volatile {
@@ -307,7 +309,7 @@ impl CopyOutState {
             Some(rows) if options.binary => {
                 rows.iter().try_for_each(|row| lines.put_binary_row(row, &plan.columns, charset))?;
             }
-            Some(rows) => self.put_text_rows(&rows, &plan.columns, options, &run.context.format, &mut lines)?,
+            Some(rows) => self.put_text_rows(&rows, &plan.columns, options, &run.context, &mut lines)?,
             None if options.binary => {
                 lines.data.put_slice(copy_binary::TRAILER);
                 lines.ends.push(lines.data.len());
@@ -322,10 +324,10 @@ impl CopyOutState {
         rows: &[Row],
         columns: &[Column],
         options: &CopyOptions,
-        settings: &FormatSettings,
+        context: &StatementContext,
         lines: &mut CopyLines,
     ) -> Result<(), Error> {
-        let mut text = BytesMut::new();
+        let (settings, mut text) = (&context.format, BytesMut::new());
         let mut ends: Vec<Option<(usize, usize)>> = Vec::with_capacity(columns.len());
         for row in rows {
             text.clear();
@@ -334,7 +336,13 @@ impl CopyOutState {
                 value.admit_copy()?;
                 value.admit_text()?;
                 let start = text.len();
-                encode_text(value, &column.ty, settings, &mut text);
+                if column.ty.is_named_by_catalog() {
+                    let names = if column.ty.element().is_some() { Type::Text.array() } else { Type::Text };
+                    let named = cast(context, value.clone(), &column.ty, &names, CastContext::Explicit)?;
+                    encode_text(&named, &names, settings, &mut text);
+                } else {
+                    encode_text(value, &column.ty, settings, &mut text);
+                }
                 ends.push((!value.is_null()).then_some((start, text.len())));
             }
             let whole = std::str::from_utf8(&text).map_err(|_| Error::internal("text output is not UTF-8"))?;

@@ -531,6 +531,11 @@ impl Type {
         self.extended().is_some_and(|kind| kind != Extended::Regconfig) && self.category() == Category::Numeric
     }
 
+    /// Whether its values, or its elements, are bare OIDs whose text is a name that only the catalog knows.
+    pub fn is_named_by_catalog(&self) -> bool {
+        matches!(self.element().unwrap_or(self), Type::Regclass | Type::Regtype)
+    }
+
     /// The extended type that it is, if any.
     pub fn extended(&self) -> Option<Extended> {
         if let Type::Extended(kind, _) = self { Some(*kind) } else { None }

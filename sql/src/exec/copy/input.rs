@@ -1,10 +1,13 @@
 //! Decodes the data of COPY FROM, in any format and encoding, into the columns of rows.
 
+use crate::cast::{CastContext, cast};
 use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
 use crate::format::copy::{CopyReader, Record};
 use crate::format::copy_binary::BinaryReader;
 use crate::format::{Charset, FormatSettings, decode_binary, decode_text};
 use crate::plan::write::CopyInPlan;
+use crate::types::Type;
 use crate::value::{Row, Value};
 
 enum Reader {
@@ -65,7 +68,7 @@ impl CopyInput {
         &mut self,
         plan: &CopyInPlan,
         defaults: &[Value],
-        settings: &FormatSettings,
+        session: &StatementContext,
         last: bool,
     ) -> Result<Option<Row>, Error> {
         let row = match &mut self.reader {
@@ -79,7 +82,7 @@ impl CopyInput {
                             break Err((error, String::new()));
                         }
                     }
-                    Ok(Some(record)) => break text_row(&record, plan, defaults, &self.forced, settings).map(Some),
+                    Ok(Some(record)) => break text_row(&record, plan, defaults, &self.forced, session).map(Some),
                     Ok(None) => match self.untranslatable.take().filter(|_| !reader.is_finished()) {
                         Some(error) => return Err(error.with_context(context(plan, reader.line() + 1))),
                         None => break Ok(None),
@@ -135,7 +138,7 @@ fn text_row(
     plan: &CopyInPlan,
     defaults: &[Value],
     forced: &[(bool, bool)],
-    settings: &FormatSettings,
+    session: &StatementContext,
 ) -> Result<Row, Failure> {
     let (columns, null) = (&plan.target.table.columns, plan.options.null.as_str());
     // A table without columns has empty lines.
@@ -156,11 +159,19 @@ fn text_row(
         let column = &columns[*position];
         row[*position] = match text {
             None => Value::Null,
-            Some(text) => decode_text(text, &column.ty, settings)
+            Some(text) => field_value(text, &column.ty, session)
                 .map_err(|error| (error, format!(", column {}: \"{text}\"", column.name)))?,
         };
     }
     Ok(row)
+}
+
+fn field_value(text: &str, ty: &Type, session: &StatementContext) -> Result<Value, Error> {
+    if !ty.is_named_by_catalog() {
+        return decode_text(text, ty, &session.format);
+    }
+    let names = if ty.element().is_some() { Type::Text.array() } else { Type::Text };
+    cast(session, decode_text(text, &names, &session.format)?, &names, ty, CastContext::Explicit)
 }
 
 /// HEADER MATCH. A stream without any line counts as having an empty header.
