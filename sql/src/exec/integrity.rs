@@ -13,6 +13,7 @@ use quorate_levels::Feature;
 
 use super::StatementContext;
 use super::index_reader::{Entries, rows_named};
+use super::is_identical;
 use super::referential_actions::{Actions, Circles, Firing, Step};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
 use super::triggers::is_replica;
@@ -78,7 +79,7 @@ impl Obligations {
         }
         for reference in &table.references {
             if let [Some(old), new] = both(&reference.referenced)
-                && new.as_ref() != Some(&old)
+                && !new.as_ref().is_some_and(|new| new.iter().zip(&old).all(|(new, old)| is_identical(new, old)))
                 && !old.iter().any(Value::is_null)
                 && !table.disabled_foreign_keys.contains(&reference.foreign_key)
             {
