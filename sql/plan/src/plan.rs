@@ -126,6 +126,7 @@ pub struct Plan {
     pub nested: Option<Box<NestedPlan>>,
     /// The types of its parameters.
     pub parameters: Vec<Type>,
+    parameter_domains: domains::ParameterDomains,
     /// The columns of its result; `None` if it has none.
     pub columns: Option<Arc<[Column]>>,
     /// To be worked out before the body, in order.
@@ -295,7 +296,8 @@ impl Plan {
         let mut table_query = create_as::bind(&mut binder, statement)?;
         let call = if let Statement::Call(call) = statement { Some(binder.bind_call_statement(call)?) } else { None };
         if binder.has_retyped_parameters {
-            return Plan::build(parsed, catalog, context, &binder.parameters, pasts, scope);
+            let declared = domains::declared_types(binder.parameters, &binder.parameter_domains);
+            return Plan::build(parsed, catalog, context, &declared, pasts, scope);
         }
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
@@ -314,6 +316,7 @@ impl Plan {
             effects,
             shared_storage: (binder.has_parts() || binder.views.checks_read_target).then(|| binder.shared_storage()),
             parameters: binder.parameter_types()?,
+            parameter_domains: std::mem::take(&mut binder.parameter_domains),
             columns,
             prerequisites: std::mem::take(&mut binder.prerequisites),
             ctes: std::mem::take(&mut binder.ctes),
@@ -326,6 +329,11 @@ impl Plan {
             statistics: std::mem::take(&mut binder.used_statistics),
             executor,
         })
+    }
+
+    /// The types of its parameters for later plans of the same statement.
+    pub fn declared_parameters(&self) -> Vec<Option<Type>> {
+        domains::declared_types(self.parameters.iter().cloned().map(Some), &self.parameter_domains)
     }
 
     /// Whether the plan holds under `catalog` and `path`: its names mean the same objects, and those are unchanged.

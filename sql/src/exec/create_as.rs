@@ -13,7 +13,7 @@ use crate::catalog::Table;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule, Timing};
-use crate::parse::{Ddl, TableName};
+use crate::parse::{Ddl, TableName, type_references};
 use crate::plan::collation::stored_collation;
 use crate::plan::expression::Expr;
 use crate::plan::select::SelectPlan;
@@ -71,7 +71,9 @@ async fn insert_all(
     transaction: &mut dyn Transaction,
 ) -> Result<u64, Error> {
     let source = InsertSource::Query(Box::new(query.clone()), (0..query.columns.len()).map(Expr::Column).collect());
-    let target = context.binder().target(table.clone())?;
+    let mut target = context.binder().target(table.clone())?;
+    // The values have their domains already, although an outer join or a NOT VALID check may let them violate those.
+    Arc::get_mut(&mut target).ok_or_else(|| Error::internal("a new target is shared"))?.domain_checks.clear();
     let plan = InsertPlan {
         target,
         source,
@@ -93,10 +95,12 @@ fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, E
     let mut plain = CreateTable { query: None, ..create.clone() };
     for (at, column) in query.columns.iter().enumerate() {
         let name = names.get(at).map_or(&column.name, |(name, _)| name).clone();
+        // A domain cannot have a collation.
+        let domain = column.domain.filter(|_| column.collation.is_none());
         plain.columns.push(ColumnDefinition {
             name,
             position: None,
-            ty: column.ty.clone(),
+            ty: domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
             collation: stored_collation(column)?,
             not_null: false,
             filling: None,

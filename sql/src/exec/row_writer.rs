@@ -16,13 +16,14 @@ use bytes::Bytes;
 use super::StatementContext;
 use super::evaluate::StoredEvaluator;
 use super::integrity::Obligations;
+use super::is_identical;
 use super::row_limits;
 use super::source::{Found, KEYS_AT_ONCE};
 use crate::catalog::{Check, Index, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::ddl::Timing;
-use crate::plan::expression::Scope;
+use crate::plan::expression::{Expr, Scope};
 use crate::plan::target::{BoundIndex, Record, Target, Twins};
 use crate::statistics::TableUse;
 use crate::storage::{Isolation, Placement, ReadMode, Transaction};
@@ -160,9 +161,10 @@ impl RowWriter {
             old.is_none_or(|old| is_whole(&old.row)) && new.as_deref().is_none_or(is_whole),
             "rows that change are whole"
         );
+        let before = old.map(|old| &old.row[..]);
         match &mut new {
-            Some(new) if target.calls_routines => Box::pin(self.complete(new, context, transaction)).await?,
-            Some(new) => complete(&target, &Scope::of(context), new)?,
+            Some(new) if target.calls_routines => Box::pin(self.complete(before, new, context, transaction)).await?,
+            Some(new) => complete(&target, &Scope::of(context), before, new)?,
             None => {}
         }
         let new = new.as_deref();
@@ -175,7 +177,7 @@ impl RowWriter {
         if let Some(old) = old {
             context.remembered.cursor_rows.note_change(&old.key);
         }
-        self.obligations.note(table, old.map(|old| &old.row[..]), new)?;
+        self.obligations.note(table, before, new)?;
         let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
                 let value = encode(&target, &old.key, new, context)?;
@@ -231,13 +233,14 @@ impl RowWriter {
     /// As [`complete`], for checks that may call routines.
     pub(super) async fn complete(
         &mut self,
+        old: Option<&[Value]>,
         row: &mut [Value],
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let (target, scope) = (&*self.target, Scope::of(context));
         generate(target, &scope, row)?;
-        for check in &target.domain_checks {
+        for check in due_domain_checks(target, old, row) {
             self.evaluator.value(check, row, context, transaction).await?;
         }
         check_not_null(&target.table, row)?;
@@ -449,7 +452,7 @@ pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementCont
     let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
     twins.semantics.apply(|| {
         row[twins.column] = twins.value.eval(&scope, old)?;
-        complete(&twins.target, &scope, &mut row)
+        complete(&twins.target, &scope, None, &mut row)
     })?;
     let key = table.twin_key(key);
     Ok((
@@ -484,9 +487,14 @@ fn new_row(
 }
 
 /// Works out the generated columns of a whole row, and looks at what has to hold of it alone (23502, 23514).
-pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {
+pub(super) fn complete(
+    target: &Target,
+    scope: &Scope<'_>,
+    old: Option<&[Value]>,
+    row: &mut [Value],
+) -> Result<(), Error> {
     generate(target, scope, row)?;
-    target.domain_checks.iter().try_for_each(|check| check.value(scope, row).map(drop))?;
+    due_domain_checks(target, old, row).try_for_each(|check| check.value(scope, row).map(drop))?;
     check_not_null(&target.table, row)?;
     for (check, condition) in target.table.checks.iter().zip(&target.checks) {
         if check.semantics.or_on_invalid_regex(|| condition.value(scope, row)?.as_bool())? == Some(false) {
@@ -494,6 +502,16 @@ pub(super) fn complete(target: &Target, scope: &Scope<'_>, row: &mut [Value]) ->
         }
     }
     target.check_partition(scope, row)
+}
+
+/// The checks of the columns that get a new value. A stored one may violate a NOT VALID constraint.
+fn due_domain_checks<'a>(
+    target: &'a Target,
+    old: Option<&'a [Value]>,
+    new: &'a [Value],
+) -> impl Iterator<Item = &'a Expr> {
+    let is_kept = move |column: usize| old.is_some_and(|old| is_identical(&old[column], &new[column]));
+    target.domain_checks.iter().filter(move |(column, _)| !is_kept(*column)).map(|(_, check)| check)
 }
 
 fn generate(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(), Error> {

@@ -69,7 +69,7 @@ impl<'a> Upserter<'a> {
         let mut arbiters = Vec::with_capacity(rows.len());
         for row in &mut rows {
             changes.check_policies(false, row, transaction).await?;
-            changes.complete(self.target, row, transaction).await?;
+            changes.complete(self.target, None, row, transaction).await?;
             arbiters.push(self.arbiters(&scope, row)?);
         }
         let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
@@ -110,7 +110,7 @@ impl<'a> Upserter<'a> {
                         outdated.extend(self.arbiters(&scope, &old.row)?.into_iter().map(|(.., key)| key));
                     }
                     changes.check_policies(true, &mut new, transaction).await?;
-                    changes.complete(self.target, &mut new, transaction).await?;
+                    changes.complete(self.target, Some(&old.row), &mut new, transaction).await?;
                     (Some(old), new)
                 }
             };

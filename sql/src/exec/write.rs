@@ -165,14 +165,15 @@ impl<'a> Changes<'a> {
     pub(super) async fn complete(
         &mut self,
         target: &Target,
+        old: Option<&[Value]>,
         row: &mut [Value],
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         if target.calls_routines {
             let run = self.run;
-            Box::pin(self.writer().complete(row, &run.context, transaction)).await
+            Box::pin(self.writer().complete(old, row, &run.context, transaction)).await
         } else {
-            complete(target, &self.run.scope(), row)
+            complete(target, &self.run.scope(), old, row)
         }
     }
 
@@ -268,7 +269,8 @@ impl<'a> Changes<'a> {
             self.writer().change(old.as_ref(), new.as_deref_mut(), &run.context, transaction).await?;
         } else if let Some(new) = &mut new {
             // The columns of a view may be of domains.
-            Box::pin(self.writer.complete(new, &self.run.context, transaction)).await?;
+            let old = old.as_ref().map(|old| &old.row[..]);
+            Box::pin(self.writer.complete(old, new, &self.run.context, transaction)).await?;
         }
         if self.has_effects {
             Box::pin(self.writer().write_held(transaction)).await?;

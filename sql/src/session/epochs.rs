@@ -32,6 +32,7 @@ pub(super) async fn pasts(
     for clause in positions.as_of() {
         let types: Vec<_> = compiled.explicit.iter().take(parameters.len()).cloned().collect();
         let mut binder = Binder::new(&catalog, &context, positions, &types);
+        binder.resolve_parameter_types()?;
         let moment = binder.moment(&clause.moment)?;
         if binder.parameters.len() > parameters.len() {
             return Ok(Vec::new());

@@ -59,8 +59,7 @@ impl Compiled {
 
     /// The same with the types of parameters and result settled as `plan` has them: later plans keep them.
     pub(super) fn settled(self, plan: &Plan) -> Compiled {
-        let explicit = plan.parameters.iter().cloned().map(Some).collect();
-        Compiled { explicit, described: plan.columns.clone(), ..self }
+        Compiled { explicit: plan.declared_parameters(), described: plan.columns.clone(), ..self }
     }
 
     /// Whether a plan gives what was described, if anything was.

@@ -22,13 +22,15 @@ pub struct Column {
     pub column_no: i16,
     /// The name of its ICU collation, if it has one.
     pub collation: Option<std::sync::Arc<str>>,
+    /// The id of its domain, if it is known to have one. `ty` is then the base type.
+    pub domain: Option<u32>,
 }
 
 impl Column {
     /// A column that is not one of a table.
     pub fn plain(name: impl Into<String>, ty: Type) -> Column {
         let type_modifier = ty.modifier();
-        Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0, collation: None }
+        Column { name: name.into(), ty, type_modifier, table_oid: 0, column_no: 0, collation: None, domain: None }
     }
 }
 

@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Location;
 
 use super::collation::Collation;
 use super::corrections::is_read_alike;
-use super::domains::Declaration;
+use super::domains::{Declaration, ParameterDomains};
 use super::expression::Expr;
 use super::level::Level;
 use super::limits::{admit_copy, check_limits, held_bytes};
@@ -145,6 +145,7 @@ pub struct Binder<'a> {
     pub(super) inlined: InlinedCopies,
     /// Columns of the SELECT planned last that are literals or parameters without a type.
     pub(super) untyped: UntypedColumns,
+    pub(super) parameter_domains: ParameterDomains,
     /// A parameter that was bound as text has got another type, so the statement must be bound again.
     pub(super) has_retyped_parameters: bool,
     /// Recursive queries and local CTEs so far.
@@ -203,6 +204,7 @@ impl<'a> Binder<'a> {
             ctes: Vec::new(),
             inlined: InlinedCopies::default(),
             untyped: UntypedColumns::new(),
+            parameter_domains: ParameterDomains::new(),
             has_retyped_parameters: false,
             recursions: 0,
             readings: None,
@@ -396,7 +398,11 @@ impl<'a> Binder<'a> {
             self.parameters.resize(number, None);
         }
         let ty = self.parameters[number - 1].clone().unwrap_or(Type::Unknown);
-        Ok(Typed::new(self.with_checked_fields(Expr::Parameter(number - 1), &ty)?, ty))
+        let mut typed = Typed::new(self.with_checked_fields(Expr::Parameter(number - 1), &ty)?, ty);
+        if let Some(id) = self.parameter_domains.get(&(number - 1)) {
+            typed.declaration = Declaration::Domain(*id);
+        }
+        Ok(typed)
     }
 
     /// Converts `typed` to `target` as far as `context` allows. Literals are read by the target's rules; untyped parameters get its type.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::binder::{Binder, Typed};
 use super::expression::{Expr, Scope};
+use super::init_calls::Timing;
 use super::name_scope::Clause;
 use super::routine_call::Callee;
 use crate::cancel::check_interrupt;
@@ -16,13 +17,14 @@ use crate::catalog::{Object, Routine, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{Validator, Volatility, domain_check, domain_type_of, domain_violation};
+use crate::parse::type_references::by_oid;
 use crate::types::Type;
 use crate::value::Value;
 
 /// Whether PostgreSQL would give an expression a domain as its type. Here, its type is always the base type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Declaration {
-    /// Not known. Only casts, columns of tables and fields of composite types keep track.
+    /// Not known. Only casts, parameters, columns and fields of composite types keep track.
     Unknown,
     /// It is not of a domain.
     Plain,
@@ -38,6 +40,18 @@ impl Declaration {
     pub(super) fn domain(self) -> Option<u32> {
         if let Declaration::Domain(id) = self { Some(id) } else { None }
     }
+}
+
+/// The ids of the domains that parameters were declared with, by the index of the parameter.
+pub(super) type ParameterDomains = BTreeMap<usize, u32>;
+
+/// The types with which a statement must be bound again, so that its parameters keep their domains.
+pub(super) fn declared_types(
+    types: impl IntoIterator<Item = Option<Type>>,
+    domains: &ParameterDomains,
+) -> Vec<Option<Type>> {
+    let declared = |(index, ty): (usize, Option<Type>)| domains.get(&index).copied().map(by_oid).or(ty);
+    types.into_iter().enumerate().map(declared).collect()
 }
 
 /// The constraints of a domain and of those that it is based on.
@@ -273,6 +287,16 @@ impl Binder<'_> {
         Ok(constraints.enforced(value, ty))
     }
 
+    /// Makes the statement check a parameter against its domain first, whether or not any row needs the value.
+    pub(super) fn check_parameter(&mut self, index: usize, ty: &Type, id: u32) -> Result<(), Error> {
+        self.parameter_domains.insert(index, id);
+        let checked = self.checked_by_domain(Expr::Parameter(index), ty, id)?;
+        if !matches!(checked, Expr::Parameter(_)) {
+            self.run_first(checked, Timing::Required);
+        }
+        Ok(())
+    }
+
     /// Checks the result of a routine against its domain, and against the domains of its output parameters.
     pub(super) fn with_checked_result(
         &mut self,
@@ -360,9 +384,9 @@ impl Binder<'_> {
     }
 
     /// Expressions over a whole row that fail if a column, or a field within it, violates its domain.
-    pub(super) fn domain_checks(&self, table: &Table) -> Result<Vec<Expr>, Error> {
+    pub(super) fn domain_checks(&self, table: &Table) -> Result<Vec<(usize, Expr)>, Error> {
         let columns = table.columns.iter().map(|column| (&column.ty, column.domain));
         let checked = self.constraints_of_fields(columns, &mut Bound::new())?.fields.into_iter();
-        Ok(checked.map(|(at, column)| column.enforced(Expr::Column(at), &table.columns[at].ty)).collect())
+        Ok(checked.map(|(at, column)| (at, column.enforced(Expr::Column(at), &table.columns[at].ty))).collect())
     }
 }

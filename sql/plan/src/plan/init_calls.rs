@@ -87,6 +87,11 @@ impl Binder<'_> {
             return expr;
         }
         let timing = if expr.has_effects() { Timing::Required } else { Timing::Speculative };
+        self.run_first(expr, timing)
+    }
+
+    /// Evaluates an expression without columns before the first row, and returns its value.
+    pub(super) fn run_first(&mut self, expr: Expr, timing: Timing) -> Expr {
         let columns = vec![Column::plain("?column?", Type::Unknown)];
         let plan = SelectPlan { output: vec![expr], ..rows(Source::OneRow, Vec::new(), columns) };
         self.prerequisites.push(Prerequisite::Scalar(Box::new(plan)).timed(timing));

@@ -39,7 +39,12 @@ impl From<(String, Type)> for RelationColumn {
 
 impl From<&Column> for RelationColumn {
     fn from(column: &Column) -> RelationColumn {
-        RelationColumn { collation: column.collation.clone(), ..(column.name.clone(), column.ty.clone()).into() }
+        let declaration = column.domain.map_or(Declaration::Unknown, Declaration::Domain);
+        RelationColumn {
+            collation: column.collation.clone(),
+            declaration,
+            ..(column.name.clone(), column.ty.clone()).into()
+        }
     }
 }
 
@@ -72,7 +77,8 @@ const ROW_KEY: i16 = -2;
 impl RelationColumn {
     /// A result column with its name, type and collation.
     pub(super) fn as_result(&self) -> Column {
-        Column { collation: self.collation.clone(), ..Column::plain(self.name.clone(), self.ty.clone()) }
+        let (collation, domain) = (self.collation.clone(), self.declaration.domain());
+        Column { collation, domain, ..Column::plain(self.name.clone(), self.ty.clone()) }
     }
 
     pub(super) fn is_presence(&self) -> bool {

@@ -70,8 +70,9 @@ impl Binder<'_> {
         match item {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } if is_all_fields(expr) => {
                 for (name, value) in self.all_fields(expr)? {
-                    let collation = value.collation.for_column();
-                    output.push(value.expr, value.ty.clone(), Column { collation, ..Column::plain(name, value.ty) });
+                    let (collation, domain) = (value.collation.for_column(), value.declaration.domain());
+                    let column = Column { collation, domain, ..Column::plain(name, value.ty.clone()) };
+                    output.push(value.expr, value.ty, column);
                 }
                 Ok(())
             }
@@ -109,10 +110,11 @@ impl Binder<'_> {
     fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
         let typed = self.expression(expr)?;
         self.note_untyped(&typed, output.columns.len(), &mut output.untyped);
+        let domain = typed.declaration.domain();
         let Typed { expr: bound, ty, collation, .. } = self.settle(typed)?;
         let mut column =
             Column::plain(alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned()), ty.clone());
-        column.collation = collation.for_column();
+        (column.collation, column.domain) = (collation.for_column(), domain);
         if let Expr::Column(place) = &bound {
             (column.table_oid, column.column_no) = self.level.origin(*place);
         }
@@ -253,8 +255,10 @@ fn output_star(level: &mut Level, mut star: Star, output: &mut Output) {
     if level.is_unexpanded(star) {
         return;
     }
-    let (name, Typed { expr, ty, collation, .. }) = (level.star_name(star).to_owned(), level.typed(star, None));
-    let mut result = Column { collation: collation.for_column(), ..Column::plain(name, ty.clone()) };
+    let (name, Typed { expr, ty, collation, declaration, .. }) =
+        (level.star_name(star).to_owned(), level.typed(star, None));
+    let mut result =
+        Column { collation: collation.for_column(), domain: declaration.domain(), ..Column::plain(name, ty.clone()) };
     while let Star::Joined { join, column } = star {
         star = level.join_aliases[join].columns[column].1;
     }

@@ -220,7 +220,7 @@ impl Calls for super::views::RowCheck {
 impl Calls for super::target::Target {
     /// Only the checks count. Indexes and generated columns are evaluated without a transaction.
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        self.calls_routines && any(self.checks.iter().chain(&self.domain_checks), test)
+        self.calls_routines && any(self.checks.iter().chain(self.domain_checks.iter().map(|(_, it)| it)), test)
     }
 }
 

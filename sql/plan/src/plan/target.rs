@@ -36,8 +36,8 @@ pub struct Target {
     pub indexes: Vec<BoundIndex>,
     /// One for each of the table's checks.
     pub checks: Vec<Expr>,
-    /// Each fails for a row in which a column violates its domain.
-    pub domain_checks: Vec<Expr>,
+    /// Each fails for a row in which the column at its position violates its domain.
+    pub domain_checks: Vec<(usize, Expr)>,
     /// Stored generated columns by their positions.
     pub generated: Vec<(usize, Expr)>,
     pub twins: Option<Twins>,
@@ -277,7 +277,7 @@ impl<'a> Binder<'a> {
         });
         let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
         Ok(Arc::new(Target {
-            calls_routines: checks.iter().chain(&domain_checks).any(Expr::calls_routine),
+            calls_routines: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::calls_routine),
             twins: twins.transpose()?,
             codec: codec(&table),
             indexes,

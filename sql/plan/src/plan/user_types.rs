@@ -77,11 +77,18 @@ impl<'a> Binder<'a> {
     }
 
     /// Resolves the types that the client gave for the parameters.
-    pub(super) fn resolve_parameter_types(&mut self) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// As [`Binder::catalog_type`].
+    pub fn resolve_parameter_types(&mut self) -> Result<(), Error> {
         for at in 0..self.parameters.len() {
-            if let Some(ty) = self.parameters[at].take() {
-                self.parameters[at] = Some(self.present_type(&ty)?);
+            let Some(declared) = self.parameters[at].take() else { continue };
+            let found = self.catalog_type(&declared)?;
+            let ty = found.map_or(declared, CatalogType::value_type);
+            if let Some(domain) = found.and_then(CatalogType::domain) {
+                self.check_parameter(at, &ty, domain.shape.id)?;
             }
+            self.parameters[at] = Some(ty);
         }
         Ok(())
     }

@@ -142,6 +142,7 @@ impl Binder<'_> {
         let own = columns.iter().skip(alias.columns.len()).map(|column| column.name.clone());
         let renamed = |(name, column): (String, &Column)| Column {
             collation: column.collation.clone(),
+            domain: column.domain,
             ..Column::plain(name, column.ty.clone())
         };
         Ok(given.chain(own).zip(columns).map(renamed).collect())
@@ -158,6 +159,8 @@ impl Binder<'_> {
         let carrying = clauses.map(|clauses| carrying_step(clauses, name, union)).transpose()?;
         let mut first = self.arm(union.first)?;
         let mut columns = self.with_columns(name, &table.alias, &first.columns)?;
+        // The rows of the step are not checked against the domains of the first term.
+        columns.iter_mut().for_each(|column| column.domain = None);
         if let Some(clauses) = clauses {
             first = self.first_with_added(clauses, first, &mut columns)?;
         }
