@@ -552,3 +552,38 @@ fn routines_and_copies_of_definitions_keep_the_patterns_of_substr() {
     let check = client.run("select pg_get_constraintdef(oid) from pg_constraint where conrelid = 'u'::regclass");
     assert!(check.contains("\"substring\"(s, 'l+'::text)"), "{check}");
 }
+
+#[test]
+fn a_body_of_level_3_is_protected_by_refusals_and_pinned_after_the_upgrade() {
+    let mut client = Client::at_level(3);
+    client.run(
+        "create type state as enum ('new', 'done'); create table t (g int, unused int, s state);
+         insert into t values (1, 0, 'new'), (2, 0, 'done'), (2, 0, 'done');
+         create function mine(owner int) returns bigint return (select count(*) from t where g = owner);
+         create function exact(tag int) returns bigint return (select count(*) from t where g = exact.tag);
+         create function waiting() returns setof t begin atomic select * from t where s = 'new'; end;
+         create function wide(bigint) returns int return 1; create function caller() returns int return wide(1);
+         set datestyle = dmy; create function day() returns date return date '01/02/2024'; set datestyle = mdy",
+    );
+    let changes = [
+        "alter table t add owner int default 2",
+        "alter table t rename g to h",
+        "alter table t rename to u",
+        "alter function exact rename to precise",
+        "create function wide(int) returns int return 2",
+    ];
+    for change in changes {
+        assert_eq!(client.refused(change), SqlState::FEATURE_NOT_SUPPORTED, "{change}");
+    }
+    client.run("alter table t add tag int default 5; alter table t rename unused to spare");
+    client.run("alter type state rename value 'new' to 'open'");
+    let query = "select mine(1), caller(), day(), * from waiting()";
+    assert_eq!(client.run(query), "1,1,2024-02-01,1,0,open,5");
+
+    client.database.set_feature_level(4);
+    for change in changes {
+        client.run(change);
+    }
+    assert_eq!(client.run(query), "1,1,2024-02-01,1,0,open,5,2");
+    assert_eq!(client.run("select precise(2)"), "2");
+}

@@ -297,6 +297,16 @@ impl Table {
         self.columns.iter().position(|column| column.name == name)
     }
 
+    /// The name that means the whole row in its expressions, unless a column hides it.
+    pub fn row_name(&self) -> Option<&str> {
+        self.column(&self.name).is_none().then_some(&self.name)
+    }
+
+    /// The names of the columns that one of its stored expressions uses, and [`Table::row_name`] if it uses that.
+    pub fn columns_in(&self, expression: &str) -> Vec<String> {
+        stored::columns(expression, self.row_name())
+    }
+
     /// Positions of the primary key's columns; empty without one.
     pub fn key_columns(&self) -> &[usize] {
         self.primary_key.as_ref().map_or(&[], |key| &key.columns)

@@ -189,6 +189,13 @@ pub trait EvalContext: Send + Sync {
     fn view_definition(&self, _view: &Table, _pretty: bool, _width: Option<usize>) -> Option<String> {
         None
     }
+    /// The body of a routine with the present names of the objects that it uses.
+    ///
+    /// # Errors
+    /// 0A000 if no text would mean the same.
+    fn routine_body(&self, routine: &crate::catalog::Routine) -> Result<crate::parse::ddl::RoutineBody, Error> {
+        Ok(routine.body.clone())
+    }
     /// A condition of a policy as `pg_policies` prints it.
     fn policy_definition(&self, _table: &Table, _condition: &crate::catalog::PolicyCondition) -> Option<String> {
         None

@@ -258,6 +258,7 @@ impl Plan {
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
         binder.pasts = pasts;
         binder.variables = scope.map(|scope| scope.variables);
+        binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
         binder.resolve_parameter_types()?;
         for clause in parsed.positions.as_of() {
             binder.moment(&clause.moment)?;

@@ -389,6 +389,10 @@ impl EvalContext for StatementContext {
         self.binder().print_view(view, pretty, width)
     }
 
+    fn routine_body(&self, routine: &crate::catalog::Routine) -> Result<crate::parse::ddl::RoutineBody, Error> {
+        crate::plan::sql_routine::Definition::new(routine, &self.catalog, self).present_body()
+    }
+
     fn policy_definition(&self, table: &Table, condition: &crate::catalog::PolicyCondition) -> Option<String> {
         self.binder().print_policy(table, condition)
     }

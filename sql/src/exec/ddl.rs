@@ -110,6 +110,7 @@ pub(crate) async fn run(
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }
     Box::pin(editor.maintain_partitions(ddl, &before)).await?;
+    editor.keep_routine_bodies(&before)?;
     editor.refuse_pending_events(ddl, &before)?;
     editor.publish().await?;
     Ok(editor.build)

@@ -89,4 +89,6 @@ features! {
     ContinuousGridBackups = 4,
     /// A renamed database keeps its backup folder between jobs. Older binaries take a folder's name for the database's.
     StableBackupFolders = 4,
+    /// Pinned names for the `RETURN` and `BEGIN ATOMIC` bodies of routines. Older binaries would bind the text alone.
+    PinnedBodies = 4,
 }

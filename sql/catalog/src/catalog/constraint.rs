@@ -8,7 +8,6 @@ use super::{Catalog, Index, IndexKey, Role, Table, oids};
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Action, Timing};
-use crate::parse::stored;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
@@ -131,7 +130,8 @@ impl Constraint<'_> {
     pub fn columns(&self, table: &Table) -> Vec<usize> {
         match self {
             Constraint::Key(index) => index.keys.iter().filter_map(IndexKey::column).collect(),
-            Constraint::Check(check) => stored::columns(&check.expression)
+            Constraint::Check(check) => table
+                .columns_in(&check.expression)
                 .iter()
                 .filter_map(|name| Some(table.columns[table.column(name)?].id))
                 .collect(),

@@ -210,7 +210,7 @@ impl Index {
         let mut texts = self.keys.iter().filter_map(IndexKey::expression).chain(self.predicate.as_deref());
         self.part_of(column.id).is_some()
             || self.include.contains(&column.id)
-            || texts.any(|text| stored::columns(text).contains(&column.name))
+            || texts.any(|text| table.columns_in(text).contains(&column.name))
     }
 
     /// Names and types of its columns as a relation: the parts, then those of INCLUDE. A name that comes again gets a number.

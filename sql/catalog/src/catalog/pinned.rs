@@ -25,6 +25,9 @@ pub struct PinnedNames {
     /// `inet_client_addr` and `inet_server_addr` return `inet` in the text, not `text`. From feature level 4.
     #[prost(bool, tag = "6")]
     pub has_inet_addresses: bool,
+    /// In the body of a routine: the routine's name, with which the text may qualify parameters. From feature level 4.
+    #[prost(string, tag = "7")]
+    pub routine: String,
 }
 
 /// A name as it was written, and the object that it meant.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acl, Address, Catalog, CatalogType, Comments, Object, SchemaName, SearchPath, no_schema, oids};
+use super::{
+    Acl, Address, Catalog, CatalogType, Comments, Object, PinnedNames, SchemaName, SearchPath, no_schema, oids,
+};
 use crate::error::Error;
 use crate::parse::ddl::{
     Language, Parallel, ParameterMode, PseudoType, RoutineBody, RoutineKind, RoutineVolatility, TEMPORARY_SCHEMA,
@@ -29,6 +31,9 @@ pub struct Routine {
     pub returns_set: bool,
     pub language: Language,
     pub body: RoutineBody,
+    /// The meaning of the names in each statement of an SQL-standard body. Empty if the routine was stored below
+    /// feature level 4, until DDL changes a name that it may use.
+    pub names: Vec<Arc<PinnedNames>>,
     pub volatility: RoutineVolatility,
     pub is_strict: bool,
     pub is_leakproof: bool,

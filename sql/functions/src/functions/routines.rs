@@ -101,11 +101,11 @@ fn result_text(context: Context<'_>, routine: &Routine) -> Result<Option<String>
     })
 }
 
-/// A body in the standard's form, as it was written; `None` for one in a string.
-pub fn standard_body(routine: &Routine) -> Option<String> {
+/// A body in the standard's form; `None` for one in a string.
+pub fn standard_body(body: &RoutineBody) -> Option<String> {
     // A statement may end in a comment.
     let ended = |text: &String| format!(" {text}{};\n", if text.contains("--") { "\n" } else { "" });
-    match &routine.body {
+    match body {
         RoutineBody::Text(_) => None,
         RoutineBody::Return(text) => Some(format!("RETURN {text}")),
         RoutineBody::Atomic(statements) => {
@@ -116,7 +116,8 @@ pub fn standard_body(routine: &Routine) -> Option<String> {
 
 /// `pg_get_function_sqlbody(oid)`
 pub(super) fn sql_body(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(routine(context, &a[0]).and_then(|routine| standard_body(routine)).into())
+    let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
+    Ok(standard_body(&context.routine_body(routine)?).into())
 }
 
 /// `pg_get_function_result(oid)`
@@ -181,7 +182,7 @@ pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
             }
             format!("AS {tag}${text}{tag}$")
         }
-        _ => standard_body(routine).unwrap_or_default(),
+        _ => standard_body(&context.routine_body(routine)?).unwrap_or_default(),
     };
     Ok(format!(
         "CREATE OR REPLACE {} {}({})\n{} LANGUAGE {}\n{}{body}\n",

@@ -1,4 +1,4 @@
-//! Adds schemas to the names in a statement's text, and leaves the rest as it was written.
+//! Changes the names and string constants in a statement's text, and leaves the rest as it was written.
 
 use std::collections::BTreeMap;
 
@@ -31,19 +31,62 @@ pub fn with_schemas(
     schemas: &BTreeMap<u32, String>,
     mut relation: impl FnMut(&str) -> Option<String>,
 ) -> Result<String, Error> {
+    with_tokens(text, &mut |tokens, at, start| match (schemas.get(&start), text_of(&tokens[at].token)) {
+        (Some(schema), _) if matches!(tokens[at].token, Token::Word(_)) => {
+            Some(Edit::Prefix(format!("{}.", quote_ident(schema))))
+        }
+        (_, Some(name)) if names_relation(tokens, at) => relation(name).map(Edit::String),
+        _ => None,
+    })
+}
+
+/// The positions of the string constants in a text, in order.
+///
+/// # Errors
+/// 42601.
+pub fn string_positions(text: &str) -> Result<Vec<u32>, Error> {
+    let mut positions = Vec::new();
+    with_tokens(text, &mut |tokens, at, start| {
+        positions.extend(text_of(&tokens[at].token).map(|_| start));
+        None
+    })?;
+    Ok(positions)
+}
+
+/// Gives other values to string constants, which are counted from 0.
+///
+/// # Errors
+/// 42601.
+pub fn with_strings(text: &str, values: &BTreeMap<usize, String>) -> Result<String, Error> {
+    let mut count = 0;
+    with_tokens(text, &mut |tokens, at, _| {
+        let written = text_of(&tokens[at].token)?;
+        count += 1;
+        values.get(&(count - 1)).filter(|value| *value != written).cloned().map(Edit::String)
+    })
+}
+
+enum Edit {
+    /// Text to insert before the token.
+    Prefix(String),
+    /// The value of a string constant that replaces the token.
+    String(String),
+}
+
+/// Chooses the edit of the token with an index and a position.
+type Editing<'a> = dyn FnMut(&[TokenWithSpan], usize, u32) -> Option<Edit> + 'a;
+
+fn with_tokens(text: &str, edit: &mut Editing<'_>) -> Result<String, Error> {
     let text = join_lines(text)?;
     let positions = Positions::new(&text);
     let tokens = tokenize(&text, START, &positions)?;
     let (mut result, mut characters, mut next) = (String::new(), text.chars(), 1);
-    for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
+    for (at, TokenWithSpan { span, .. }) in tokens.iter().enumerate() {
         let (Some(start), Some(end)) = (positions.at(span.start), positions.at(span.end)) else { continue };
-        let (new, replaced) = match (schemas.get(&start), text_of(token)) {
-            (Some(schema), _) if matches!(token, Token::Word(_)) => (format!("{}.", quote_ident(schema)), 0),
-            (_, Some(name)) if names_relation(&tokens, at) => {
-                let Some(name) = relation(name) else { continue };
-                (format!("'{}'", name.replace('\'', "''")), end - start)
-            }
-            _ => continue,
+        let (new, replaced) = match edit(&tokens, at, start) {
+            Some(Edit::Prefix(prefix)) => (prefix, 0),
+            Some(Edit::String(value)) => (format!("'{}'", value.replace('\'', "''")), end - start),
+            None => continue,
         };
         result.extend(characters.by_ref().take((start - next) as usize));
         characters.by_ref().take(replaced as usize).for_each(drop);

@@ -5,10 +5,12 @@
 //!
 //! Every such text was parsed before it was stored. One that cannot be parsed names nothing here; binding it reports the damage.
 
+use std::collections::HashSet;
+
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::syntax::{self, DeepCopy, Rewritten, Visited, Walk};
-use super::{Positions, fold, parse_expression};
+use super::{ALL_FIELDS, Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
 use crate::types::Type;
 
@@ -71,15 +73,109 @@ fn rewritten(stored: &str, change: &mut dyn FnMut(&mut ast::Expr)) -> String {
     text(expr)
 }
 
-/// Without the table's name before its columns, so that the table can be renamed.
-pub fn unqualified(stored: &str) -> String {
-    rewritten(stored, &mut |part| {
-        if let ast::Expr::CompoundIdentifier(names) = part
-            && let Some(column) = names.last()
-        {
-            *part = ast::Expr::Identifier(ast::Ident::with_quote('"', fold(column)));
+/// Whether an expression in parentheses is the whole row: `t.*`, or the name `row`.
+fn is_whole_row(mut expr: &ast::Expr, row: Option<&str>) -> bool {
+    while let ast::Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    match expr {
+        ast::Expr::Identifier(name) => row == Some(&fold(name)),
+        other => matches!(other, ast::Expr::QualifiedWildcard(..)),
+    }
+}
+
+/// Removes the table's name from `t.a`, `t.a[1]`, `(t).a` and `(t.*).a`. Returns whether it had one.
+fn unqualify(part: &mut ast::Expr, row: Option<&str>) -> bool {
+    let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::with_quote('"', fold(name)));
+    let field = |access: &ast::AccessExpr| match access {
+        ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value != ALL_FIELDS => Some(column(name)),
+        _ => None,
+    };
+    match part {
+        ast::Expr::CompoundIdentifier(names) => {
+            let Some(name) = names.last() else { return false };
+            *part = column(name);
         }
-    })
+        ast::Expr::CompoundFieldAccess { root, access_chain } => {
+            // The parser leaves the qualifiers of a subscripted column in the chain.
+            let most = match &**root {
+                ast::Expr::Identifier(_) => access_chain.len(),
+                other => usize::from(is_whole_row(other, row)),
+            };
+            let mut names = Vec::from_iter(access_chain.iter().take(most).map_while(field));
+            access_chain.drain(..names.len());
+            let Some(name) = names.pop() else { return false };
+            match access_chain.first() {
+                None => *part = name,
+                Some(ast::AccessExpr::Dot(_)) => **root = ast::Expr::Nested(Box::new(name)),
+                Some(ast::AccessExpr::Subscript(_)) => **root = name,
+            }
+        }
+        _ => return false,
+    }
+    true
+}
+
+/// Removes the table's name before columns, and replaces each column for which `new_name` has a name. The names of
+/// fields are not columns. Text that needs no change is returned as it is.
+///
+/// `row` is the name that means the whole row: that of the table, unless a column has it. On its own it is reported
+/// like a column.
+pub fn with_columns(stored: &str, row: Option<&str>, new_name: &mut dyn FnMut(&str) -> Option<String>) -> String {
+    let Ok(mut expr) = parse_expression(stored) else { return stored.to_owned() };
+    // The library represents a field's name as an expression, which only its place tells from a column.
+    let (mut fields, mut has_changed) = (HashSet::new(), false);
+    syntax::rewrite(&mut expr, &mut |node| {
+        let Rewritten::BeforeOperands(part) = node else { return };
+        if fields.remove(&std::ptr::from_ref(part)) {
+            return;
+        }
+        has_changed |= unqualify(part, row);
+        match part {
+            ast::Expr::Identifier(name) => {
+                if let Some(new) = new_name(&fold(name)) {
+                    (*name, has_changed) = (ast::Ident::with_quote('"', new), true);
+                }
+            }
+            ast::Expr::CompoundFieldAccess { access_chain, .. } => {
+                fields.extend(access_chain.iter().filter_map(|access| match access {
+                    ast::AccessExpr::Dot(field) => Some(std::ptr::from_ref(field)),
+                    ast::AccessExpr::Subscript(_) => None,
+                }));
+            }
+            _ => {}
+        }
+    });
+    if has_changed { text(expr) } else { stored.to_owned() }
+}
+
+/// Without the table's name before its columns, so that the table can be renamed. See [`with_columns`] for `row`.
+pub fn unqualified(stored: &str, row: Option<&str>) -> String {
+    with_columns(stored, row, &mut |_| None)
+}
+
+/// With the new name of its table in `table.*`.
+pub fn with_wildcards_of(stored: &str, table: &str) -> String {
+    let mut has_changed = false;
+    let new = rewritten(stored, &mut |part| {
+        let mut rename = |name: &mut ast::ObjectName| {
+            (*name, has_changed) = (vec![ast::Ident::new(quote_ident(table))].into(), true);
+        };
+        match part {
+            ast::Expr::QualifiedWildcard(name, _) => rename(name),
+            ast::Expr::Function(ast::Function { args: FunctionArguments::List(list), .. }) => {
+                for argument in &mut list.args {
+                    if let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name))
+                    | FunctionArg::Named { arg: FunctionArgExpr::QualifiedWildcard(name), .. } = argument
+                    {
+                        rename(name);
+                    }
+                }
+            }
+            _ => {}
+        }
+    });
+    if has_changed { new } else { stored.to_owned() }
 }
 
 /// With the start of `substr` cast to `integer` if it may be untyped, so that all feature levels read it as a number.
@@ -94,21 +190,36 @@ pub fn with_typed_positions(stored: &str) -> String {
     })
 }
 
-/// The columns that it names, each once.
-pub fn columns(stored: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    rewritten(stored, &mut |part| match part {
-        ast::Expr::Identifier(name) if !names.contains(&fold(name)) => names.push(fold(name)),
-        _ => {}
+/// The columns that it names, each once. See [`with_columns`] for `row`.
+pub fn columns(stored: &str, row: Option<&str>) -> Vec<String> {
+    let mut names: Vec<String> = Vec::new();
+    with_columns(stored, row, &mut |name| {
+        if names.iter().all(|known| known != name) {
+            names.push(name.to_owned());
+        }
+        None
     });
     names
 }
 
-pub fn with_column_renamed(stored: &str, from: &str, to: &str) -> String {
-    rewritten(stored, &mut |part| match part {
-        ast::Expr::Identifier(name) if fold(name) == from => *name = ast::Ident::with_quote('"', to),
-        _ => {}
-    })
+/// With one column renamed. See [`with_columns`] for `row`.
+pub fn with_column_renamed(stored: &str, row: Option<&str>, from: &str, to: &str) -> String {
+    with_columns(stored, row, &mut |name| (name == from).then(|| to.to_owned()))
+}
+
+/// Whether it selects a field of this name from the result of a call.
+pub fn selects_from_call(stored: &str, field: &str) -> bool {
+    let mut found = false;
+    rewritten(stored, &mut |part| {
+        if let ast::Expr::CompoundFieldAccess { root, access_chain } = part
+            && access_chain.iter().any(
+                |access| matches!(access, ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if fold(name) == field),
+            )
+        {
+            root.walk(&mut |node| found |= matches!(node, Visited::Expr(ast::Expr::Function(_))));
+        }
+    });
+    found
 }
 
 /// The column that a part of a trigger's condition selects from OLD or NEW: `new.a`, `new.a[1]` or `(new).a`.
@@ -326,15 +437,23 @@ mod tests {
     }
 
     #[test]
+    fn qualified_columns_of_earlier_releases_are_told_from_fields() {
+        let stored = "t.a[i] + public.t.b[1] + (t).c + (p).x + (q).r[j].t";
+        assert_eq!(columns(stored, Some("t")), ["a", "i", "b", "c", "p", "q", "j"]);
+        assert_eq!(unqualified("t.a[1] > (t).c", Some("t")), r#""a"[1] > "c""#);
+        assert_eq!(columns("(t).c", None), ["t"]);
+    }
+
+    #[test]
     fn any_name_survives_being_renamed_to() {
         let mut rng = StdRng::seed_from_u64(16);
         for _ in 0..500 {
             let length = rng.random_range(1..6);
             let name: String =
                 (0..length).filter_map(|_| ['a', 'B', '\'', '"', '.', ' ', '\\', 'ä'].choose(&mut rng)).collect();
-            let check = with_column_renamed("x > y AND 'x''''' <> x", "x", &name);
-            let check = with_column_renamed(&check, "y", "z");
-            assert_eq!(columns(&check), [name.as_str(), "z"], "{check}");
+            let check = with_column_renamed("x > y AND 'x''''' <> x", None, "x", &name);
+            let check = with_column_renamed(&check, None, "y", "z");
+            assert_eq!(columns(&check, None), [name.as_str(), "z"], "{check}");
             assert_eq!(relations(&next_value_of("public", &name)), [("public".to_owned(), name.clone())]);
             let default = with_relations("nextval('s') + currval('public.s'::regclass)", |_| {
                 Some(relation_literal(&name, &name))

@@ -195,5 +195,5 @@ macro_rules! deep_copy {
 
 deep_copy! {
     ast::AccessExpr, ast::DataType, ast::Delete, Expr, ast::Insert, ast::NamedWindowDefinition, ast::ObjectName,
-    ast::Query, ast::SetExpr, ast::Update, ast::Values, ast::WindowSpec,
+    ast::Query, ast::SetExpr, ast::TableWithJoins, ast::Update, ast::Values, ast::WindowSpec,
 }

@@ -129,7 +129,7 @@ impl Binder<'_> {
             return self.alike("ARRAY", items);
         }
         // Feature level 2 converts the items to their common type first, and its index entries must stay valid.
-        if (self.binds_stored_text || self.readings.is_some())
+        if (self.binds_stored_text || self.binds_new_expression())
             && element.feature_level() < 3
             && let Ok(converted) = self.alike("ARRAY", items.clone())
         {

@@ -40,10 +40,16 @@ impl Expr {
 }
 
 impl Binder<'_> {
+    /// Whether the text is about to be stored as an expression or a query. The body of a routine is bound by the rules
+    /// for statements, even while its literals are collected.
+    pub(super) fn binds_new_expression(&self) -> bool {
+        self.readings.is_some() && self.variables.is_none()
+    }
+
     /// Refuses a part of an expression that is about to be stored in the catalog, if it needs a higher feature level
     /// than the grid has. Every gateway must be able to bind a stored expression.
     pub(super) fn require_level_to_store(&self, level: u32, written: impl std::fmt::Display) -> Result<(), Error> {
-        if self.readings.is_none() || self.context.grid_semantics() >= Semantics::of_level(level) {
+        if !self.binds_new_expression() || self.context.grid_semantics() >= Semantics::of_level(level) {
             return Ok(());
         }
         let message = format!("{written} in a table definition needs feature level {level}");

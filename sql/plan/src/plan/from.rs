@@ -43,7 +43,7 @@ impl Relation {
         }
     }
 
-    fn shown_columns_mut(&mut self) -> &mut [RelationColumn] {
+    pub(super) fn shown_columns_mut(&mut self) -> &mut [RelationColumn] {
         match &mut self.overlay {
             Some(overlay) => &mut overlay.columns,
             None => &mut self.columns,
@@ -201,20 +201,7 @@ impl Binder<'_> {
         let Some(pinned) = pinned.filter(|pinned| self.catalog.sequence_by_id(pinned.oid).is_none()) else {
             return rename(relation, alias);
         };
-        let aliases = alias.map_or(&[][..], |alias| &alias.columns);
-        relation.is_pinned = aliases.is_empty();
-        for column in relation.shown_columns_mut() {
-            let index = pinned.columns.iter().position(|it| match column.number {
-                0 => it.name == column.name,
-                number => i64::from(it.id) + 1 == i64::from(number),
-            });
-            column.name = match index {
-                Some(index) => {
-                    aliases.get(index).map_or_else(|| pinned.columns[index].name.clone(), |it| fold(&it.name))
-                }
-                None => String::new(),
-            };
-        }
+        relation.pin_columns(pinned, alias.map_or(&[][..], |alias| &alias.columns));
         Ok(())
     }
 

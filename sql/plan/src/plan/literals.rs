@@ -55,7 +55,7 @@ impl Binder<'_> {
         // A stored literal keeps the value that its release gave it, because indexes may contain that value.
         let released = Semantics::default().apply(read);
         let mut value = match &released {
-            Ok(value) if self.binds_stored_text || self.readings.is_some() => *value,
+            Ok(value) if self.binds_stored_text || self.binds_new_expression() => *value,
             _ => read().map_err(|error| self.locate(error, &interval.value))?,
         };
         if released.is_err() {

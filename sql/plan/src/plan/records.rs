@@ -190,6 +190,7 @@ impl Binder<'_> {
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("type {} is not composite", record.ty.plain_name()))
             }
         })?;
+        self.record_fields_of(&record.ty)?;
         Ok(self
             .nameable_fields(&record.ty)
             .into_iter()
@@ -233,6 +234,7 @@ impl Binder<'_> {
 
     /// `(value).name`: a field, or else the function `name(value)`.
     fn field_named(&mut self, value: Typed, name: &str) -> Result<Typed, Error> {
+        self.record_fields_of(&value.ty)?;
         if let Some((_, index)) = self.nameable_fields(&value.ty).into_iter().find(|(field, _)| field == name) {
             let declared =
                 self.catalog.field_domains(&value.ty).nth(index).filter(|_| matches!(value.ty, Type::User(_)));

@@ -1,17 +1,23 @@
 //! The body of a routine in LANGUAGE sql: its statements, its parameters as they see them, and the checks at creation.
 //!
 //! Names in a body in a string are resolved at each call. An SQL-standard body is stored with the schema of every
-//! relation, routine and user-defined type, so the caller's search path does not affect it.
+//! relation, routine and user-defined type, so the caller's search path does not affect it. From feature level 4 on it
+//! also has [pinned names](definition).
+
+mod definition;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+pub use definition::Definition;
+
 use super::Plan;
 use super::routine_result::{ResultRule, ResultType};
 use super::variables::{RoutineScope, Variables};
+use super::views::with_oids;
 use crate::board::locked;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Address, Catalog, Routine};
+use crate::catalog::{Address, Catalog, PinnedNames, Routine};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{RoutineBody, RoutineKind, is_temporary_schema};
@@ -39,6 +45,8 @@ pub struct Parameters<'a> {
     routine: &'a Routine,
     types: &'a [Type],
     values: &'a [Value],
+    /// Those of the statement at hand.
+    names: Option<&'a Arc<PinnedNames>>,
     /// While a new SQL-standard body is bound: the schema of the unqualified name at each position.
     found: Option<&'a Mutex<BTreeMap<u32, String>>>,
 }
@@ -46,7 +54,13 @@ pub struct Parameters<'a> {
 impl<'a> Parameters<'a> {
     /// `values` may be empty if no statement is going to run.
     pub fn new(routine: &'a Routine, types: &'a [Type], values: &'a [Value]) -> Parameters<'a> {
-        Parameters { routine, types, values, found: None }
+        Parameters { routine, types, values, names: None, found: None }
+    }
+
+    /// As the statement with this index sees them.
+    #[must_use]
+    pub fn in_statement(self, index: usize) -> Parameters<'a> {
+        Parameters { names: self.routine.names.get(index), ..self }
     }
 
     fn named(&self, name: &str) -> Option<usize> {
@@ -61,7 +75,8 @@ impl<'a> Parameters<'a> {
 impl Variables for Parameters<'_> {
     fn resolve(&self, parts: &[String]) -> Option<(usize, usize)> {
         let first = parts.first()?;
-        match parts.get(1).filter(|_| *first == self.routine.name).and_then(|name| self.named(name)) {
+        let routine = self.names.map_or(&self.routine.name, |names| &names.routine);
+        match parts.get(1).filter(|_| first == routine).and_then(|name| self.named(name)) {
             Some(slot) => Some((slot, 2)),
             None => Some((self.numbered(first).or_else(|| self.named(first))?, 1)),
         }
@@ -77,6 +92,10 @@ impl Variables for Parameters<'_> {
 
     fn has_qualified_names(&self) -> bool {
         self.found.is_none() && is_standard(self.routine)
+    }
+
+    fn pinned_names(&self) -> Option<&Arc<PinnedNames>> {
+        self.names
     }
 
     fn found_on_path(&self, position: Option<u32>, schema: &str) {
@@ -95,6 +114,15 @@ fn as_query(text: &str) -> String {
     match text.split_at_checked(RETURN.len()) {
         Some((word, rest)) if word.eq_ignore_ascii_case(RETURN) => format!("{SELECT}{rest}"),
         _ => text.to_owned(),
+    }
+}
+
+/// The text of each statement of an SQL-standard body, or of a whole body in a string.
+fn texts(body: &RoutineBody) -> Vec<String> {
+    match body {
+        RoutineBody::Text(text) => vec![text.clone()],
+        RoutineBody::Return(expression) => vec![format!("{SELECT} {expression}")],
+        RoutineBody::Atomic(statements) => statements.iter().map(|text| as_query(text)).collect(),
     }
 }
 
@@ -131,13 +159,12 @@ fn admit(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
 /// # Errors
 /// 42601; 0A000 for a statement that it cannot contain.
 pub fn statements(routine: &Routine, database: &str) -> Result<Vec<BodyStatement>, Error> {
-    let texts = match &routine.body {
-        RoutineBody::Text(text) => vec![text.clone()],
-        RoutineBody::Return(expression) => vec![format!("{SELECT} {expression}")],
-        RoutineBody::Atomic(statements) => statements.iter().map(|text| as_query(text)).collect(),
-    };
     let mut statements = Vec::new();
-    for text in texts.into_iter().map(Arc::<str>::from) {
+    for (index, text) in texts(&routine.body).into_iter().enumerate() {
+        let (text, database): (Arc<str>, _) = match routine.names.get(index) {
+            Some(names) => (with_oids(&text, names)?.into(), names.database.as_str()),
+            None => (text.into(), database),
+        };
         for parsed in parse_in(&text, Some(database)).map_err(|error| error.within_query(&text, 0))? {
             admit(routine, &parsed)?;
             statements.push(BodyStatement { parsed, text: text.clone() });
@@ -210,7 +237,10 @@ fn bind(
             continue;
         }
         let found = Mutex::default();
-        let variables = Parameters { found: is_new.then_some(&found), ..Parameters::new(routine, &types, &[]) };
+        let variables = Parameters {
+            found: is_new.then_some(&found),
+            ..Parameters::new(routine, &types, &[]).in_statement(number - 1)
+        };
         let scope = RoutineScope { variables: &variables, result: result.as_ref().filter(|_| number == count) };
         let plan = Plan::in_routine(&parsed, catalog, context, scope).map_err(|error| error.within_query(&text, 0))?;
         refuse_outputs(&plan)?;
@@ -241,8 +271,14 @@ pub fn uses(routine: &Routine, catalog: &Arc<Catalog>, context: &dyn EvalContext
     Ok(used.filter(|used| used.object != routine.id).collect())
 }
 
-/// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified names, and the
-/// objects that it uses are added to [`Routine::uses`].
+/// The relations among the pinned names of a body. Binding does not report those that are only `regclass` literals.
+pub fn pinned_relations(routine: &Routine, catalog: &Catalog) -> Vec<Address> {
+    let relations = routine.names.iter().flat_map(|names| &names.relations);
+    relations.filter(|it| catalog.object(it.oid).is_some()).map(|it| Address::whole(it.oid)).collect()
+}
+
+/// Checks the body of a new routine, which is in the catalog. An SQL-standard body gets qualified and pinned names,
+/// and literals that every session reads alike. The objects that it uses are added to [`Routine::uses`].
 ///
 /// # Errors
 /// Syntax, name and type errors in the body; 42P13 for a result of another type; 0A000 for an unsupported statement.
@@ -273,7 +309,10 @@ pub fn validate(routine: &mut Routine, catalog: &Arc<Catalog>, context: &dyn Eva
         let feature = "this form of an unqualified name in an unquoted SQL function body";
         return Err(Error::unsupported(feature, "Write the schema of each function and relation."));
     }
-    let used = uses(routine, catalog, context)?;
+    routine.body = Definition::new(routine, catalog, context).body_with_fixed_literals()?;
+    routine.names = Definition::new(routine, catalog, context).present_names()?;
+    let mut used = uses(routine, catalog, context)?;
+    used.extend(pinned_relations(routine, catalog));
     let is_temporary = |used: &Address| {
         catalog.object(used.object).and_then(|object| object.schema()).is_some_and(|it| is_temporary_schema(&it.name))
     };

@@ -157,7 +157,7 @@ impl<'a> Binder<'a> {
             binder.level = level;
             binder.stored(text).map(drop)
         })?;
-        Ok(stored::unqualified(&fixed))
+        Ok(stored::unqualified(&fixed, table.row_name()))
     }
 
     /// The same for the default of a column. Errors as of [`Binder::default_expression`].

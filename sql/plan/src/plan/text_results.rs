@@ -83,9 +83,11 @@ fn restore_object(argument: &mut Expr, ty: &mut Type, written: &FunctionArg) {
 impl Binder<'_> {
     /// A bound call with the result type that it has in this attempt.
     pub(super) fn with_attempted_result(&mut self, mut call: Typed, written: &ast::Function) -> Result<Typed, Error> {
-        let pinned = self.views.pinned.as_ref().filter(|_| !self.binds_stored_text);
+        // The statements of a routine choose anew, like those of a client.
+        let is_in_routine = self.variables.is_some();
+        let pinned = self.views.pinned.as_ref().filter(|_| !self.binds_stored_text && !is_in_routine);
         // No release that returned text from `json_build_object` had views or policies.
-        let is_in_view = pinned.is_some() || self.views.recorded.is_some();
+        let is_in_view = pinned.is_some() || (self.views.recorded.is_some() && !is_in_routine);
         match &mut call.expr {
             Expr::Function(function, _) if matches!(&function.name[..], "inet_client_addr" | "inet_server_addr") => {
                 let is_too_new = self.context.grid_semantics() < Semantics::of_level(function.feature_level);

@@ -17,6 +17,7 @@ use crate::catalog::{Constraint, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{IndexDefinition, Indexed, Timing};
 use crate::parse::privileges::Privileges;
+use crate::parse::stored;
 
 /// ON CONFLICT.
 #[derive(Clone, Debug)]
@@ -36,6 +37,28 @@ pub(super) fn refuse_deferrable(arbiters: &[BoundIndex]) -> Result<(), Error> {
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
     Ok(())
+}
+
+/// A conflict target with other names for its columns. See [`stored::with_columns`] for `row`.
+pub(super) fn with_columns_renamed(
+    written: &IndexDefinition,
+    row: Option<&str>,
+    new_name: &dyn Fn(&str) -> Result<String, Error>,
+) -> Result<IndexDefinition, Error> {
+    let rename = |text: &mut String| {
+        let mut failure = None;
+        *text = stored::with_columns(text, row, &mut |name| new_name(name).map_err(|error| failure = Some(error)).ok());
+        failure.map_or(Ok(()), Err)
+    };
+    let mut target = written.clone();
+    for key in &mut target.keys {
+        match &mut key.indexed {
+            Indexed::Column(name) => *name = new_name(name)?,
+            Indexed::Expression(text) => rename(text)?,
+        }
+    }
+    target.predicate.iter_mut().try_for_each(rename)?;
+    Ok(target)
 }
 
 impl Binder<'_> {
@@ -79,9 +102,9 @@ impl Binder<'_> {
         let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
             return Ok(Upsert { arbiters, new_row: None, filter: None, computed: Vec::new() });
         };
-        self.level = Level::new(Some(self.reading(table, alias, On::OnlyColumns)), Clause::Set);
+        self.level = Level::new(Some(self.written_relation(table, alias)), Clause::Set);
         self.level.use_all();
-        let excluded = self.reading(table, Some("excluded".to_owned()), On::OnlyColumns);
+        let excluded = self.written_relation(table, Some("excluded".to_owned()));
         self.level.relations.push(excluded);
         for column in 0..table.columns.len() {
             self.level.hidden_place(1, column, None);

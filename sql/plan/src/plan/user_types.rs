@@ -4,11 +4,12 @@ use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
 use super::domains::Declaration;
+use super::level::Level;
 use super::name_scope::Clause;
 use super::triggers::trigger_level;
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema, text_in_new_version, user_type_of};
+use crate::catalog::{Catalog, CatalogType, Object, Routine, Table, no_schema, text_in_new_version, user_type_of};
 use crate::error::{Error, SqlState};
 use crate::extended::reg::NamedOid;
 use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
@@ -58,17 +59,12 @@ impl<'a> Binder<'a> {
     /// As [`Binder::present_type`]; 0A000 for an array of a domain.
     pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
         let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
-        let found = catalog.resolve_type(ty, |schema, name| {
-            match catalog.stored_type(schema, name).filter(|_| self.has_qualified_names()) {
-                Some(found) => Ok(found),
-                None => self.find_type(schema, name, &mut rows),
-            }
-        })?;
+        let found = catalog.resolve_type(ty, |schema, name| self.find_type(schema, name, &mut rows))?;
         let Some(found) = found else { return Ok(None) };
         if found.is_array && found.domain().is_some() {
             return Err(Error::unsupported("an array of a domain", "Use a domain over an array type."));
         }
-        if self.readings.is_some() && matches!(found.object, Object::Table(_)) {
+        if self.binds_new_expression() && matches!(found.object, Object::Table(_)) {
             return Err(Error::unsupported("a table's row type in a stored expression", "Use a composite type."));
         }
         rows.extend(catalog.domain_chain(found.object.id()).skip(1).map(|base| base.shape.id));
@@ -205,21 +201,7 @@ impl<'a> Binder<'a> {
     pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
         let old = table.clone();
         let of_table = || self.over(&old, Clause::Check).level;
-        let rewrite = |text: &mut String, ty: Option<&Type>, level| -> Result<(), Error> {
-            let positions = Positions::new(text);
-            let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
-            binder.level = level;
-            (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
-            let typed = binder.stored(text)?;
-            ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
-            let readings = binder.readings.unwrap_or_default();
-            *text = stored::with_constants(text, &|place| {
-                let (_, value) = readings.iter().find(|(at, _)| *at == place)?;
-                let ty = user_type_of(value)?;
-                text_in_new_version(value, &ty, &after.current_type(&ty))
-            });
-            Ok(())
-        };
+        let rewrite = |text: &mut String, ty: Option<&Type>, level| self.rewrite_labels(text, ty, level, after);
         for column in &mut table.columns {
             column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty), of_table()))?;
         }
@@ -235,5 +217,34 @@ impl<'a> Binder<'a> {
             rewrite(text, None, trigger_level(&old))?;
         }
         table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None, of_table()))
+    }
+
+    /// As [`Binder::rewrite_literals`], for the defaults of a routine's parameters.
+    ///
+    /// # Errors
+    /// Any error from binding them.
+    pub fn rewrite_default_literals(&self, routine: &mut Routine, after: &Catalog) -> Result<(), Error> {
+        for parameter in &mut routine.parameters {
+            let Some(text) = &mut parameter.default else { continue };
+            let ty = parameter.ty.resolved(self.catalog).map(|(ty, _)| ty);
+            self.rewrite_labels(text, ty.as_ref(), Level::new(None, Clause::Default), after)?;
+        }
+        Ok(())
+    }
+
+    fn rewrite_labels(&self, text: &mut String, ty: Option<&Type>, level: Level, after: &Catalog) -> Result<(), Error> {
+        let positions = Positions::new(text);
+        let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
+        binder.level = level;
+        (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
+        let typed = binder.stored(text)?;
+        ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
+        let readings = binder.readings.unwrap_or_default();
+        *text = stored::with_constants(text, &|place| {
+            let (_, value) = readings.iter().find(|(at, _)| *at == place)?;
+            let ty = user_type_of(value)?;
+            text_in_new_version(value, &ty, &after.current_type(&ty))
+        });
+        Ok(())
     }
 }

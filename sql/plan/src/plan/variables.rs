@@ -15,7 +15,7 @@ use super::level::Relation;
 use super::routine_result::ResultType;
 use super::select::{SelectPlan, Source};
 use crate::answer::Column;
-use crate::catalog::Address;
+use crate::catalog::{Address, PinnedNames};
 use crate::error::{Error, SqlState};
 pub use crate::parse::plpgsql::VariableConflict;
 use crate::parse::syntax::DeepCopy;
@@ -54,6 +54,10 @@ pub trait Variables: Sync {
     /// Whether the statement names every user-defined object with its schema, as in an SQL-standard body.
     fn has_qualified_names(&self) -> bool {
         false
+    }
+    /// The meaning of the statement's names, if it is part of an SQL-standard body that has recorded them.
+    fn pinned_names(&self) -> Option<&Arc<PinnedNames>> {
+        None
     }
     /// Reports that the search path led to `schema` for the unqualified name at this position.
     fn found_on_path(&self, _position: Option<u32>, _schema: &str) {}
@@ -128,14 +132,6 @@ impl NestedPlan {
     }
 }
 
-fn field_ordinal(record: &str, ty: &Type, name: &str) -> Result<usize, Error> {
-    let fields = ty.fields().ok_or_else(|| unassigned(record))?;
-    fields
-        .iter()
-        .position(|field| field.name == name)
-        .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{record}\" has no field \"{name}\"")))
-}
-
 fn unassigned(record: &str) -> Error {
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("record \"{record}\" is not assigned yet"))
         .with_detail("The tuple structure of a not-yet-assigned record is indeterminate.")
@@ -155,7 +151,7 @@ fn is_select_list(plan: &SelectPlan) -> bool {
 
 impl<'a> Binder<'a> {
     pub(super) fn visible_variables(&self) -> Option<&'a dyn Variables> {
-        self.variables.filter(|_| !self.binds_stored_text && self.views.pinned.is_none())
+        self.variables.filter(|_| !self.binds_stored_text)
     }
 
     /// Whether the search path must not affect the names of types and functions.
@@ -195,7 +191,7 @@ impl<'a> Binder<'a> {
         let (ty, conflict, position) = (variables.ty(slot), variables.conflict(), self.place_of(&parts[0]));
         let field = match &names[length..] {
             [] => Ok(None),
-            [field] if ty.is_record() => field_ordinal(&names[length - 1], &ty, field).map(Some),
+            [field] if ty.is_record() => self.field_ordinal(&names[length - 1], &ty, field).map(Some),
             _ => return self.relation_column(parts),
         };
         if conflict != VariableConflict::UseVariable || field.is_err() {
@@ -211,6 +207,15 @@ impl<'a> Binder<'a> {
             }
         }
         Ok(self.variable(UsedVariable { slot, ty, field: field? }))
+    }
+
+    fn field_ordinal(&mut self, record: &str, ty: &Type, name: &str) -> Result<usize, Error> {
+        ty.fields().ok_or_else(|| unassigned(record))?;
+        self.record_fields_of(ty)?;
+        let found = self.nameable_fields(ty).into_iter().find(|(field, _)| field == name);
+        found.map(|(_, ordinal)| ordinal).ok_or_else(|| {
+            Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{record}\" has no field \"{name}\""))
+        })
     }
 
     /// `$number`.
@@ -251,15 +256,16 @@ impl<'a> Binder<'a> {
         let Some(record) = self.find_record(name).filter(|_| self.relation_of_wildcard(name).is_err()) else {
             return Ok(None);
         };
-        let fields = record.ty.fields().ok_or_else(|| unassigned(&name.to_string()))?;
+        record.ty.fields().ok_or_else(|| unassigned(&name.to_string()))?;
+        let fields = self.nameable_fields(&record.ty);
         let mut expanded = Vec::with_capacity(fields.len());
-        for (ordinal, field) in fields.iter().enumerate() {
-            if fields[..ordinal].iter().any(|earlier| earlier.name == field.name) {
-                let feature = format!("{name}.* for a record with two fields named \"{}\"", field.name);
+        for (ordinal, (field, _)) in fields.iter().enumerate() {
+            if fields[..ordinal].iter().any(|(earlier, _)| earlier == field) {
+                let feature = format!("{name}.* for a record with two fields named \"{field}\"");
                 return Err(Error::unsupported(feature, "Give the fields different names."));
             }
             let mut parts = identifiers(name);
-            parts.push(ast::Ident::with_quote('"', &field.name));
+            parts.push(ast::Ident::with_quote('"', field));
             expanded.push(ast::Expr::CompoundIdentifier(parts));
         }
         Ok(Some(expanded))

@@ -12,7 +12,7 @@ pub(super) mod written;
 use std::sync::Arc;
 
 pub use definition::ViewDefinition;
-pub(super) use pinned::restore_literals;
+pub(super) use pinned::{pin, restore_literals, with_oids};
 use sqlparser::ast;
 use written::WrittenView;
 pub use written::{CheckStage, RowCheck};

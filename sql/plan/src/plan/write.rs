@@ -198,8 +198,9 @@ impl Binder<'_> {
         let first_need = self.needs.len();
         let mut upsert = match &insert.on {
             Some(ast::OnInsert::OnConflict(conflict)) => {
-                let of_base = view.zip(arbiter.as_ref()).map(|(view, it)| view.conflict_target(it)).transpose()?;
-                Some(self.upsert(&table, alias.clone(), conflict, of_base.as_ref().or(arbiter.as_ref()))?)
+                let present = arbiter.as_ref().map(|it| self.present_conflict_target(&table, it)).transpose()?;
+                let of_base = view.zip(present.as_ref()).map(|(view, it)| view.conflict_target(it)).transpose()?;
+                Some(self.upsert(&table, alias.clone(), conflict, of_base.as_ref().or(present.as_ref()))?)
             }
             Some(_) => return Err(Error::syntax("syntax error at or near \"ON\"")),
             None => None,
@@ -326,9 +327,14 @@ impl Binder<'_> {
         match column.default.as_ref().or_else(of_domain).filter(|_| column.generation().is_none()) {
             None => Ok(null()),
             Some(text) => {
-                let before = std::mem::replace(&mut self.binds_stored_text, true);
+                // Its literals and names are not those of the text at hand.
+                let around = (
+                    std::mem::replace(&mut self.binds_stored_text, true),
+                    self.readings.take(),
+                    self.views.recorded.take(),
+                );
                 let bound = self.default_expression(text, &column.name, &column.ty);
-                self.binds_stored_text = before;
+                (self.binds_stored_text, self.readings, self.views.recorded) = around;
                 bound
             }
         }
@@ -362,7 +368,7 @@ impl Binder<'_> {
         alias: Option<String>,
         items: &[ast::SelectItem],
     ) -> Result<Returning, Error> {
-        self.level = Level::new(Some(self.reading(table, alias, On::OnlyColumns)), Clause::Returning);
+        self.level = Level::new(Some(self.written_relation(table, alias)), Clause::Returning);
         self.level.use_all();
         let (output, columns) = self.returning(items)?;
         Ok(Returning { output, columns })
@@ -412,7 +418,7 @@ impl Binder<'_> {
             _ => None,
         };
         let table = super::partitions::as_named(self.written_table(name, event)?, &target.relation);
-        let relation = self.reading(&table, alias.as_ref().map(|alias| fold(&alias.name)), On::OnlyColumns);
+        let relation = self.written_relation(&table, alias.as_ref().map(|alias| fold(&alias.name)));
         Ok((table, relation))
     }
 

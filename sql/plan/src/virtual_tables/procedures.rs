@@ -200,7 +200,7 @@ system_table! {
         "protrftypes" "oid[]" = Value::Null;
         "prosrc" "text" = entry.routine().map_or(entry.identity().1, source);
         "probin" "text" = Value::Null;
-        "prosqlbody" "text" = entry.routine().and_then(standard_body);
+        "prosqlbody" "text" = entry.routine().and_then(|routine| standard_body(&routine.body));
         "proconfig" "text[]" = entry.routine().map(settings);
         "proacl" "text[]" = entry.routine().map(|it| privileges(sources, it));
     }

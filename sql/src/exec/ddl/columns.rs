@@ -1,6 +1,7 @@
 //! Adding and changing columns.
 
 use super::Editor;
+use super::names::{refuse_hidden_row, unqualify_columns};
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate::StoredEvaluator;
@@ -73,6 +74,11 @@ impl Editor<'_> {
     ) -> Result<bool, Error> {
         let mut table = self.table(id);
         let position = table.columns.len();
+        if table.row_name() == Some(&definition.name) {
+            refuse_hidden_row(&table, &definition.name)?;
+            // Earlier releases stored `(t).a`, which would come to mean a field of the new column.
+            unqualify_columns(&mut table, Some(&definition.name));
+        }
         match self.append_column(&mut table, definition) {
             Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_COLUMN => {
                 self.notice("42701", format!("{}, skipping", error.message));
@@ -122,10 +128,13 @@ impl Editor<'_> {
             }
             ColumnChange::Rename(to) => {
                 column.name.clone_from(to);
-                self.refuse_stale_names(&self.context.catalog, id, Some(was.id))?;
+                refuse_hidden_row(&old, to)?;
+                self.refuse_stale_field(id, name)?;
                 // In a trigger's condition, only a name after OLD or NEW is a column.
                 let mut triggers = std::mem::take(&mut table.triggers);
-                table.expressions_mut().for_each(|text| *text = stored::with_column_renamed(text, name, to));
+                table
+                    .expressions_mut()
+                    .for_each(|text| *text = stored::with_column_renamed(text, old.row_name(), name, to));
                 triggers
                     .iter_mut()
                     .filter_map(|trigger| trigger.condition.as_mut())

@@ -14,7 +14,6 @@ use crate::exec::source::TableRows;
 use crate::parse::ddl::{
     Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, Rule, Timing,
 };
-use crate::parse::stored;
 use crate::plan::access::Access;
 use crate::plan::name_scope::Clause;
 use crate::storage::{Transaction, current_catalog};
@@ -78,7 +77,7 @@ impl Editor<'_> {
                 let expression = self.context.binder().to_store(&table, Clause::Check, text)?;
                 self.context.binder().over(&table, Clause::Check).stored_condition(&expression)?;
                 let columns =
-                    Some(stored::columns(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
+                    Some(table.columns_in(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
                 let name = named(self, &table, &columns, "check");
                 let check = Check {
                     id: self.transaction.new_storage_id().await?,

@@ -9,8 +9,8 @@ use crate::catalog::{Address, Constraint, DependencyKind, Distribution, Object, 
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::functions::{routine_signature, user_type_name};
+use crate::parse::TableName;
 use crate::parse::ddl::RelationKind;
-use crate::parse::{TableName, stored};
 
 pub(super) fn required(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))
@@ -297,7 +297,7 @@ impl Editor<'_> {
     pub(super) async fn drop_column(&mut self, id: u32, name: &str, cascade: bool) -> Result<(), Error> {
         let table = self.table(id);
         for generated in &table.columns {
-            if generated.generation().is_some_and(|text| stored::columns(text).iter().any(|used| used == name)) {
+            if generated.generation().is_some_and(|text| table.columns_in(text).iter().any(|used| used == name)) {
                 let used = table.columns[table.find_column(name)?].id;
                 let [dependent, dropped] =
                     [generated.id, used].map(|column| Address { object: id, part: Part::Column(column) });
@@ -341,9 +341,9 @@ impl Editor<'_> {
             let feature = format!("dropping distribution column \"{name}\"");
             return Err(Error::unsupported(feature, "Drop the primary key first, and add it again."));
         }
-        self.edit(id, |table| {
-            table.checks.retain(|check| stored::columns(&check.expression).iter().all(|used| used != name));
-            table.drop_column(position);
+        self.edit(id, |edited| {
+            edited.checks.retain(|check| table.columns_in(&check.expression).iter().all(|used| used != name));
+            edited.drop_column(position);
         })?;
         let catalog = self.catalog();
         let owned = catalog.owned_sequences(id).filter(|sequence| sequence.owner == Some((id, column)));

@@ -2,7 +2,7 @@
 
 use super::Editor;
 use super::user_types::with_dependents;
-use crate::catalog::{Catalog, Constraint, Description, Object, Part, Role, SchemaName, Table, no_schema};
+use crate::catalog::{Catalog, Constraint, Description, Object, Role, SchemaName, Table, no_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Change, RelationKind};
@@ -23,6 +23,51 @@ pub(super) fn of_kind(kind: RelationKind, name: &TableName, found: (RelationKind
 pub(super) fn admit_constraint(table: &Table, name: &str) -> Result<(), Error> {
     let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
     if table.constraint(name).is_some() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
+}
+
+/// Visits the expressions that name a table's columns as queries do. The conditions of triggers use OLD and NEW.
+fn for_each_over_row(table: &mut Table, visit: impl FnMut(&mut String)) {
+    let triggers = std::mem::take(&mut table.triggers);
+    table.expressions_mut().for_each(visit);
+    table.triggers = triggers;
+}
+
+/// Removes the table's name before columns, where an earlier release has stored it.
+pub(super) fn unqualify_columns(table: &mut Table, row: Option<&str>) {
+    for_each_over_row(table, |text| *text = stored::unqualified(text, row));
+}
+
+/// Whether an expression uses the whole row by the table's name alone.
+fn uses_row_name(table: &Table) -> bool {
+    let Some(row) = table.row_name() else { return false };
+    let mut found = false;
+    for_each_over_row(&mut table.clone(), |text| found |= table.columns_in(text).iter().any(|name| name == row));
+    found
+}
+
+fn hidden_row() -> Error {
+    Error::unsupported(
+        "a column with the name of its table, in a table whose expressions use the whole row,",
+        "Choose another name, or drop those constraints and indexes first.",
+    )
+}
+
+/// 0A000 if a column of this name would take the place of the whole row in an expression.
+pub(super) fn refuse_hidden_row(table: &Table, column: &str) -> Result<(), Error> {
+    if table.name == column && uses_row_name(table) { Err(hidden_row()) } else { Ok(()) }
+}
+
+/// Rewrites the expressions of a table that has another name or schema than it had in `was`.
+fn follow_own_name(table: &mut Table, was: &Table) -> Result<(), Error> {
+    if table.row_name().is_none() && uses_row_name(was) {
+        return Err(hidden_row());
+    }
+    let (row, name) = (was.row_name(), table.name.clone());
+    for_each_over_row(table, |text| {
+        let renamed = stored::with_columns(text, row, &mut |found| (row == Some(found)).then(|| name.clone()));
+        *text = stored::with_wildcards_of(&renamed, &name);
+    });
+    Ok(())
 }
 
 impl Editor<'_> {
@@ -72,30 +117,26 @@ impl Editor<'_> {
         self.find(name).map_or(Ok(()), |found| of_kind(kind, name, found).map(drop))
     }
 
-    /// 0A000 if a name of this object, or of this column, changes while text that is not rewritten still uses the old one:
-    /// a query, or the call of a routine.
-    pub(super) fn refuse_stale_names(&self, before: &Catalog, id: u32, column: Option<usize>) -> Result<(), Error> {
-        let own = before.object(id).map(|object| before.dependencies(object)).unwrap_or_default();
-        for edge in own.into_iter().chain(before.dependents(id)).filter(|edge| edge.referenced.object == id) {
-            let is_recorded = |object: &Object| match object {
-                Object::Routine(routine) => routine.uses.contains(&edge.referenced),
-                _ => object.shape().is_some_and(|shape| shape.uses.contains(&(edge.dependent.part, edge.referenced))),
-            };
-            let Some(dependent) = before.object(edge.dependent.object).filter(|object| is_recorded(object)) else {
-                continue;
-            };
-            let is_stale = match (edge.dependent.part, dependent) {
-                // Views and policies follow new names by themselves.
-                (Part::Query | Part::Policy(_), _) => false,
-                (_, Object::Routine(routine)) if !matches!(routine.body, crate::parse::ddl::RoutineBody::Text(_)) => {
-                    true
+    /// 0A000 if a stored expression selects this column from the result of a function that returns the table's rows.
+    /// Such text does not tell which type a field belongs to, so it cannot follow a new name.
+    pub(super) fn refuse_stale_field(&self, id: u32, column: &str) -> Result<(), Error> {
+        let catalog = &self.context.catalog;
+        let functions = catalog
+            .dependent_objects(id)
+            .filter_map(|object| catalog.routine(object.id()))
+            .filter(|it| it.result.definition(catalog).is_some_and(|result| result.object.id() == id));
+        for caller in functions.flat_map(|function| catalog.dependent_objects(function.id)) {
+            let selects = |text: &str| stored::selects_from_call(text, column);
+            let is_stale = match caller {
+                Object::Routine(routine) => {
+                    routine.parameters.iter().filter_map(|it| it.default.as_deref()).any(selects)
                 }
-                _ => false,
+                other => other.shape().cloned().is_some_and(|mut shape| shape.expressions_mut().any(|it| selects(it))),
             };
-            if is_stale && column.is_none_or(|column| edge.referenced.part == Part::Column(column)) {
+            if is_stale {
                 return Err(Error::unsupported(
-                    format_args!("renaming or moving an object that {} uses", self.describe(edge.dependent)),
-                    "Drop the dependent object, and create it again afterwards.",
+                    format_args!("renaming a column that \"{}\" selects from the result of a function", caller.name()),
+                    "Drop the expression that selects it, and create it again afterwards.",
                 ));
             }
         }
@@ -178,11 +219,6 @@ impl Editor<'_> {
             let old = before.stored_type(schema, name).filter(|_| !is_function)?;
             Some(after.type_by_oid(old.oid())?.stored_name()).filter(|new| *new != old.stored_name())
         };
-        for (old, new) in renamed.iter().filter_map(|id| before.object(*id).zip(after.object(*id))) {
-            if (old.name(), old.schema()) != (new.name(), new.schema()) {
-                self.refuse_stale_names(before, old.id(), None)?;
-            }
-        }
         let follow = |text: &mut String| {
             *text = stored::with_relations(text, |literal| after.stored_name(before.stored_relation(literal)?));
             *text = with_names(text, new_name);
@@ -198,6 +234,11 @@ impl Editor<'_> {
         for old in affected.into_iter().filter_map(|id| after.object(id)?.shape()) {
             let mut table = Table::clone(old);
             table.expressions_mut().for_each(follow);
+            if let Some(was) =
+                before.table_by_id(table.id).filter(|it| (&it.name, &it.schema) != (&old.name, &old.schema))
+            {
+                follow_own_name(&mut table, was)?;
+            }
             table.refresh_types(&after);
             if table != *old {
                 self.save(table)?;

@@ -1,5 +1,6 @@
 //! ALTER and DROP for functions and procedures, and finding the routine that a statement names.
 
+mod bodies;
 mod create;
 mod stored_calls;
 

@@ -139,7 +139,7 @@ impl Editor<'_> {
                 format!("cannot alter type of column \"{name}\" twice"),
             ));
         }
-        if old.columns.iter().filter_map(Column::generation).any(|text| stored::columns(text).contains(name)) {
+        if old.columns.iter().filter_map(Column::generation).any(|text| old.columns_in(text).contains(name)) {
             return Err(Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "cannot alter type of a column used by a generated column",

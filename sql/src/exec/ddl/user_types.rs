@@ -184,7 +184,11 @@ impl Editor<'_> {
             TypeAction::Attributes(changes) => return self.alter_attributes(&old, changes),
             TypeAction::Domain(change) => return self.alter_domain(*id, change).await,
         }
-        self.follow_new_names(&before, [*id])
+        self.follow_new_names(&before, [*id])?;
+        if matches!(action, TypeAction::Labels(LabelChange::Rename { .. })) {
+            self.follow_labels_in_routines(&before, *id)?;
+        }
+        Ok(())
     }
 
     /// Whether the labels changed.

@@ -44,7 +44,8 @@ pub(super) async fn run(
     let mut rows = Vec::new();
     for (number, (statement, text)) in (1..).zip(&body.statements) {
         let result = body.result.as_ref().filter(|_| number == body.statements.len());
-        let scope = RoutineScope { variables: &parameters, result };
+        let variables = parameters.in_statement(number - 1);
+        let scope = RoutineScope { variables: &variables, result };
         if matches!(*statement.parsed.statement, Statement::Call(_)) {
             let plan =
                 invocation.plan(statement, scope).await.map_err(|error| at_startup(error.within_query(text, 0)))?;

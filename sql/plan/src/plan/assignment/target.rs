@@ -97,9 +97,10 @@ impl Binder<'_> {
         }
         let position = self.place_of(name);
         let located = |error: Error| if error.position.is_some() { error } else { error.located(position) };
+        let name = self.present_column(table, &fold(name)).map_err(located)?;
         let column = match self.written_view(table) {
-            Some(view) => view.assigned_column(&fold(name), self.level.scope.clause == Clause::Set),
-            None => table.find_column(&fold(name)),
+            Some(view) => view.assigned_column(&name, self.level.scope.clause == Clause::Set),
+            None => table.find_column(&name),
         };
         let column = column.map_err(located)?;
         let mut target = AssignmentTarget { position, ..AssignmentTarget::of_column(table, column) };

@@ -33,6 +33,9 @@ pub(in crate::plan) fn routine_correction(catalog: &Catalog, old: Semantics, exp
         if names.contains("substr") && text.split(['\'', '$']).any(|piece| piece.trim().parse::<i32>().is_ok()) {
             return Some(Correction::SubstrPositions);
         }
+        // An SQL-standard body may know them by former names.
+        let called = routine.uses.iter().filter_map(|used| catalog.routine(used.object));
+        pending.extend(called.filter(|other| seen.insert(other.id)).cloned());
         for schema in catalog.schemas() {
             let named = names.iter().flat_map(|name| catalog.routines_in(schema.id, name));
             pending.extend(named.filter(|other| seen.insert(other.id)).cloned());

@@ -1,5 +1,6 @@
 //! Records the meaning of the names in a text that is to be stored, and binds stored text with that meaning.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sqlparser::ast;
@@ -7,15 +8,19 @@ use sqlparser::ast;
 use crate::catalog::oids::row_type;
 use crate::catalog::{
     Address, Catalog, CatalogType, Constraint, Part, PinnedColumn, PinnedLiteral, PinnedName, PinnedNames, Role,
-    Routine, user_type_of,
+    Routine, Table, user_type_of,
 };
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, to_text};
+use crate::parse::ddl::IndexDefinition;
 use crate::parse::privileges::Privileges;
+use crate::parse::qualify::with_schemas;
 use crate::parse::syntax::{self, Rewritten};
-use crate::parse::{Positions, Statement, TableName, parse_in, stored};
+use crate::parse::{Positions, Statement, TableName, fold, parse_in, stored};
 use crate::plan::binder::Binder;
+use crate::plan::level::Relation;
 use crate::plan::needs::{CheckedAs, Named, On};
+use crate::plan::upsert::with_columns_renamed;
 use crate::types::Type;
 use crate::virtual_tables::{Resolved, relation_name};
 
@@ -66,11 +71,106 @@ fn name_in(literal: &str) -> TableName {
     TableName { name: parts.pop().unwrap_or_default(), schema: parts.pop(), position: None }
 }
 
-fn pin(qualifier: Option<&str>, name: &str, oid: u32) -> PinnedName {
+pub(in crate::plan) fn pin(qualifier: Option<&str>, name: &str, oid: u32) -> PinnedName {
     PinnedName { qualifier: qualifier.map(str::to_owned), name: name.to_owned(), oid, ..PinnedName::default() }
 }
 
+/// Puts OIDs in the place of the `regclass` literals in the text of a statement.
+pub(in crate::plan) fn with_oids(text: &str, names: &PinnedNames) -> Result<String, Error> {
+    with_schemas(text, &BTreeMap::new(), |literal| {
+        let name = name_in(literal);
+        Some(names.relation(name.schema.as_deref(), &name.name)?.oid.to_string())
+    })
+}
+
+impl Relation {
+    /// Gives its columns their aliases, or else the names that they had. Those that were added later get none.
+    pub(in crate::plan) fn pin_columns(&mut self, pinned: &PinnedName, aliases: &[ast::TableAliasColumnDef]) {
+        self.is_pinned = aliases.is_empty();
+        for column in self.shown_columns_mut() {
+            let index = pinned.columns.iter().position(|it| match column.number {
+                0 => it.name == column.name,
+                number => i64::from(it.id) + 1 == i64::from(number),
+            });
+            column.name = match index {
+                Some(index) => {
+                    aliases.get(index).map_or_else(|| pinned.columns[index].name.clone(), |it| fold(&it.name))
+                }
+                None => String::new(),
+            };
+        }
+    }
+}
+
 impl<'a> Binder<'a> {
+    /// Records the relations that the `regclass` literals in the text of a statement name.
+    pub(in crate::plan) fn record_relation_literals(&mut self, text: &str) -> Result<(), Error> {
+        let mut resolved = Ok(());
+        with_schemas(text, &BTreeMap::new(), |literal| {
+            if let Err(error) = self.resolve(&name_in(literal)) {
+                resolved = Err(error);
+            }
+            None
+        })?;
+        resolved
+    }
+
+    /// The table or view that a statement names to write `table`, with its pinned name.
+    fn pinned_target(&self, table: &Table) -> Option<(&'a Table, &PinnedName)> {
+        let relations = &self.views.pinned.as_ref()?.relations;
+        let id = self.written_view(table).map_or(table.id, |view| view.layers[0].table.id);
+        // Only the body of a routine can write, and it qualifies every relation.
+        let pinned = relations.iter().find(|pinned| pinned.oid == id && pinned.qualifier.is_some())?;
+        let catalog: &'a Catalog = self.catalog;
+        Some((catalog.table_by_id(id)?, pinned))
+    }
+
+    /// The relation of a table that is written, under the names by which the text knows it.
+    pub(in crate::plan) fn written_relation(&mut self, table: &Arc<Table>, alias: Option<String>) -> Relation {
+        let has_alias = alias.is_some();
+        let mut relation = self.reading(table, alias, On::OnlyColumns);
+        if let Some((_, pinned)) = self.pinned_target(table) {
+            if !has_alias {
+                (relation.alias, relation.schema) = (pinned.name.clone(), Some(pinned.schema.clone()));
+            }
+            relation.pin_columns(pinned, &[]);
+        }
+        relation
+    }
+
+    /// The present name of a column that the text names in a table that it writes.
+    pub(in crate::plan) fn present_column(&self, table: &Table, name: &str) -> Result<String, Error> {
+        let Some((named, pinned)) = self.pinned_target(table) else { return Ok(name.to_owned()) };
+        let then = pinned.columns.iter().find(|column| column.name == name);
+        let now = then.and_then(|then| named.columns.iter().find(|column| column.id == then.id as usize));
+        now.map(|column| column.name.clone()).ok_or_else(|| {
+            let message = format!("column \"{name}\" of relation \"{}\" does not exist", named.name);
+            Error::new(SqlState::UNDEFINED_COLUMN, message)
+        })
+    }
+
+    /// The target of ON CONFLICT with the present names of its columns.
+    pub(in crate::plan) fn present_conflict_target(
+        &self,
+        table: &Table,
+        written: &IndexDefinition,
+    ) -> Result<IndexDefinition, Error> {
+        if self.pinned_target(table).is_none() {
+            return Ok(written.clone());
+        }
+        // A name that was no column's is a keyword such as `current_user`.
+        let present = |name: &str| Ok(self.present_column(table, name).unwrap_or_else(|_| name.to_owned()));
+        with_columns_renamed(written, None, &present)
+    }
+
+    /// Pins the columns of the table whose row type this is, if the body of a routine is to be stored.
+    pub(in crate::plan) fn record_fields_of(&mut self, ty: &Type) -> Result<(), Error> {
+        if self.variables.is_some() {
+            self.record_row_type(ty, false)?;
+        }
+        Ok(())
+    }
+
     /// Binds parsed text that is to be stored. Returns the result of `bind`, the meaning of the text's names, and the
     /// objects that it depends on.
     pub(in crate::plan) fn pin_names<T>(
@@ -157,7 +257,10 @@ impl<'a> Binder<'a> {
     pub(in crate::plan) fn record_relation(&mut self, name: &TableName, found: Option<Resolved>) -> Result<(), Error> {
         let (Some(names), Some(found)) = (&mut self.views.recorded, found) else { return Ok(()) };
         let qualifier = name.schema.as_deref();
-        self.context.search_path()?.require_usage(self.catalog, qualifier)?;
+        // The names of a routine may be recorded during another user's DDL. Its callers need the privilege.
+        if self.variables.is_none() {
+            self.context.search_path()?.require_usage(self.catalog, qualifier)?;
+        }
         if names.relation(qualifier, &name.name).is_some() {
             return Ok(());
         }
@@ -195,11 +298,18 @@ impl<'a> Binder<'a> {
         rows: &mut Vec<u32>,
     ) -> Result<CatalogType<'a>, Error> {
         let catalog: &'a Catalog = self.catalog;
+        let qualified = self.has_qualified_names().then(|| catalog.stored_type(schema, name)).flatten();
+        if let Some(found) = qualified.filter(|_| self.binds_stored_text) {
+            return Ok(found);
+        }
         let pinned = self.views.pinned.iter().flat_map(|names| &names.types).find(|it| it.is_written(schema, name));
         if let Some(pinned) = pinned {
             return catalog.type_by_oid(pinned.oid).ok_or_else(|| crate::catalog::no_type(schema, name));
         }
-        let found = catalog.find_type(&self.relied_path()?, schema, name, rows)?;
+        let found = match qualified {
+            Some(found) => found,
+            None => catalog.find_type(&self.relied_path()?, schema, name, rows)?,
+        };
         if let Some(names) = &mut self.views.recorded
             && !names.types.iter().any(|known| known.is_written(schema, name))
         {
@@ -208,7 +318,7 @@ impl<'a> Binder<'a> {
         Ok(found)
     }
 
-    /// The only routines that a name can mean in the query of a view, in search order; `None` in other text.
+    /// The only routines that a name can mean in text with pinned names, in search order; `None` in other text.
     pub(in crate::plan) fn pinned_routines(&self, schema: Option<&str>, name: &str) -> Option<Vec<&'a Arc<Routine>>> {
         let (catalog, names): (&'a Catalog, _) = (self.catalog, self.views.pinned.as_ref()?);
         let pins = names.routines.iter().filter(|pinned| pinned.is_written(schema, name));

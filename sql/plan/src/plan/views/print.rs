@@ -1,12 +1,13 @@
 //! Prints the query of a view as `pg_get_viewdef` does: with the present names, and in PostgreSQL's layout.
 //!
 //! The printer walks the stored syntax tree, and keeps a binder at the same query level to ask for the meaning of
-//! each name. Creating a view from the result gives the same view.
+//! each name. Creating a view from the result gives the same view. The [statements] of a routine are printed likewise.
 
 mod expressions;
 mod from;
 mod keyword_calls;
 mod names;
+mod statements;
 
 use names::LevelNames;
 use sqlparser::ast::{self, SelectItem, SetExpr};
@@ -16,7 +17,7 @@ use crate::catalog::{PolicyCondition, Table};
 use crate::keywords::quote_ident;
 use crate::parse::cte_clauses::SearchAndCycle;
 use crate::parse::syntax::DeepCopy;
-use crate::parse::{column_name, fold, sort_order};
+use crate::parse::{column_name, fold, is_modifying, modifying_statement, sort_order};
 use crate::plan::binder::Binder;
 use crate::plan::deparse::{Printer, Rank};
 use crate::plan::level::{Level, Star};
@@ -45,6 +46,8 @@ pub(in crate::plan) struct Layout {
     ctes: Vec<String>,
     /// The outermost level is the table of a policy, whose columns need a qualifier only in subqueries.
     is_of_policy: bool,
+    /// In the body of a routine: its name, and those of its input parameters.
+    routine: Option<(String, Vec<Option<String>>)>,
 }
 
 /// The requirements on the result columns of a query.
@@ -177,7 +180,11 @@ impl Printer<'_> {
     }
 
     fn query_clauses(&mut self, query: &ast::Query, results: Results<'_>) -> Option<String> {
-        let mut text = query.with.as_ref().map_or(Some(String::new()), |with| self.with_before(with, &query.body))?;
+        let mut text =
+            query.with.as_ref().map_or(Some(String::new()), |with| self.with_before(with, Some(&query.body)))?;
+        if is_modifying(query) {
+            return Some(text + &self.row_change(&modifying_statement(query, "WITH query").ok()?)?);
+        }
         let items = match without_parentheses(&query.body) {
             // The keys of an outer ORDER BY name result columns, which the select list resolves in the same way.
             SetExpr::Select(select) => Some(self.select(select, results, &mut text)?),
@@ -217,11 +224,11 @@ impl Printer<'_> {
     }
 
     /// As in PostgreSQL, the relations of the main query have the first choice of names.
-    fn with_before(&mut self, with: &ast::With, body: &SetExpr) -> Option<String> {
+    fn with_before(&mut self, with: &ast::With, body: Option<&SetExpr>) -> Option<String> {
         let around = (self.layout().ctes.len(), self.binder.with.len());
         *self.layout().levels.last_mut()? = LevelNames::default();
-        if let SetExpr::Select(select) = without_parentheses(body) {
-            self.binder.bind_with(with, WithOwner::None).ok()?;
+        if let Some(SetExpr::Select(select)) = body.map(without_parentheses) {
+            self.bind_with(with)?;
             self.layout().ctes.extend(with.cte_tables.iter().map(|cte| fold(&cte.alias.name)));
             self.binder.level = Level::new(None, Clause::From);
             self.binder.bind_from(&select.from).ok()?;
@@ -238,9 +245,15 @@ impl Printer<'_> {
         text
     }
 
+    fn bind_with(&mut self, with: &ast::With) -> Option<()> {
+        // The text has been checked, so a data-modifying CTE is in a place that allows it.
+        self.binder.is_top_level = true;
+        self.binder.bind_with(with, WithOwner::None).ok()
+    }
+
     fn with_clause(&mut self, with: &ast::With) -> Option<String> {
         let visible = self.binder.with.len();
-        self.binder.bind_with(with, WithOwner::None).ok()?;
+        self.bind_with(with)?;
         let names = Vec::from_iter(with.cte_tables.iter().map(|cte| fold(&cte.alias.name)));
         // Without RECURSIVE, each CTE sees only the earlier ones.
         let mut later = self.binder.with.split_off(if with.recursive { self.binder.with.len() } else { visible });
@@ -400,6 +413,11 @@ impl Printer<'_> {
                 return Some(());
             }
             SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
+                if let Some(fields) = self.binder.variable_fields(name).ok()? {
+                    return fields
+                        .into_iter()
+                        .try_for_each(|it| self.select_item(&SelectItem::UnnamedExpr(it), types, items));
+                }
                 self.binder.level.columns_of_join(name).or_else(|| {
                     let relation = self.binder.relation_of_wildcard(name).ok()?;
                     let columns = self.binder.level.relations[relation].visible_columns();

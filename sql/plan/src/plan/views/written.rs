@@ -12,9 +12,8 @@ use super::barrier::guarded;
 use super::definition::single_table;
 use crate::catalog::{Table, Updatability};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{CheckOption, IndexDefinition, Indexed, TriggerEvent};
+use crate::parse::ddl::{CheckOption, IndexDefinition, TriggerEvent};
 use crate::parse::privileges::Privileges;
-use crate::parse::stored;
 use crate::plan::access::conjuncts;
 use crate::plan::assignment::AssignmentTarget;
 use crate::plan::binder::Binder;
@@ -25,6 +24,7 @@ use crate::plan::name_scope::Clause;
 use crate::plan::needs::{CheckedAs, Named, On};
 use crate::plan::operator::Computed;
 use crate::plan::output::Output;
+use crate::plan::upsert::with_columns_renamed;
 
 const WITH_CHECK_OPTION_VIOLATION: SqlState = SqlState::new("44000");
 
@@ -153,29 +153,7 @@ impl WrittenView {
     /// A conflict target with the base table's column names.
     pub(in crate::plan) fn conflict_target(&self, written: &IndexDefinition) -> Result<IndexDefinition, Error> {
         let base_name = |name: &str| self.assigned_column(name, false).map(|at| self.base.columns[at].name.clone());
-        let rename = |text: &mut String| {
-            *text = stored::unqualified(text);
-            // In two steps, because the view may swap names.
-            let names = stored::columns(text);
-            for name in &names {
-                *text =
-                    stored::with_column_renamed(text, name, &format!("{} ", self.layers[0].table.find_column(name)?));
-            }
-            for name in &names {
-                let interim = format!("{} ", self.layers[0].table.find_column(name)?);
-                *text = stored::with_column_renamed(text, &interim, &base_name(name)?);
-            }
-            Ok::<_, Error>(())
-        };
-        let mut target = written.clone();
-        for key in &mut target.keys {
-            match &mut key.indexed {
-                Indexed::Column(name) => *name = base_name(name)?,
-                Indexed::Expression(text) => rename(text)?,
-            }
-        }
-        target.predicate.iter_mut().try_for_each(rename)?;
-        Ok(target)
+        with_columns_renamed(written, self.layers[0].table.row_name(), &base_name)
     }
 
     /// The relation that shows the base table's rows as the first layer.

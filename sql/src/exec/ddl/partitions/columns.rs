@@ -4,7 +4,7 @@ use super::{Editor, invalid_table, wrong_type};
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Filling, Indexed};
-use crate::parse::{stored, type_references};
+use crate::parse::type_references;
 
 /// Fails unless `child` has exactly the columns of `parent`, in any order.
 pub(super) fn require_same_columns(parent: &Table, child: &Table) -> Result<(), Error> {
@@ -104,7 +104,7 @@ impl Editor<'_> {
         let table = self.table(id);
         let is_used = table.partitioning.iter().flat_map(|it| &it.keys).any(|key| match &key.source {
             Indexed::Column(id) => table.column_by_id(*id).name == name,
-            Indexed::Expression(text) => stored::columns(text).iter().any(|used| used == name),
+            Indexed::Expression(text) => table.columns_in(text).iter().any(|used| used == name),
         });
         if !is_used {
             return Ok(());

@@ -127,6 +127,7 @@ impl Editor<'_> {
             returns_set: create.returns_set,
             language: create.language,
             body: create.body.clone(),
+            names: Vec::new(),
             volatility: RoutineVolatility::Volatile,
             is_strict: false,
             is_leakproof: false,
@@ -164,6 +165,9 @@ impl Editor<'_> {
         let catalog = self.catalog();
         if !matches!(routine.body, RoutineBody::Text(_)) {
             sql_routine::validate(routine, &catalog, &self.context)?;
+            if !self.can_pin_bodies() {
+                routine.names.clear();
+            }
             self.store(Description::Routine(Box::new(routine.clone())));
             return Ok(());
         }

@@ -6,9 +6,7 @@ use super::Editor;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Address, Catalog, Description, Object, Part, Routine, Table};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::RoutineBody;
 use crate::parse::type_references::{Name, with_names};
-use crate::plan::sql_routine;
 
 fn stored_name(routine: &Routine) -> String {
     qualified_name(&routine.schema.name, &routine.name)
@@ -84,23 +82,21 @@ impl Editor<'_> {
         let catalog = self.catalog();
         let others = catalog.routines_in(routine.schema.id, &routine.name).filter(|other| other.id != routine.id);
         others.flat_map(|other| catalog.dependent_objects(other.id)).try_for_each(|caller| match caller {
-            Object::Routine(caller) => self.refuse_other_calls_in_body(caller),
+            Object::Routine(caller) => self.refuse_other_calls_in_defaults(caller),
             other => other.shape().map_or(Ok(()), |table| self.refuse_other_calls(table)),
         })
     }
 
-    /// 0A000 unless an SQL-standard body calls the routines that it has edges to.
-    fn refuse_other_calls_in_body(&self, caller: &Routine) -> Result<(), Error> {
-        if matches!(caller.body, RoutineBody::Text(_)) {
-            return Ok(());
-        }
+    /// 0A000 unless the defaults of a routine call the routines that it has edges to.
+    fn refuse_other_calls_in_defaults(&self, caller: &Routine) -> Result<(), Error> {
         let catalog = self.catalog();
         let is_new_call = |used: &Address| catalog.routine(used.object).is_some() && !caller.uses.contains(used);
-        let is_captured = match sql_routine::uses(caller, &catalog, &self.context) {
+        let is_captured = |text: &str| match self.context.binder().parameter_default_uses(text) {
             Ok(uses) => uses.iter().any(is_new_call),
             Err(error) => error.code == SqlState::AMBIGUOUS_FUNCTION,
         };
-        if is_captured { Err(captured_call(&caller.name)) } else { Ok(()) }
+        let mut defaults = caller.parameters.iter().filter_map(|parameter| parameter.default.as_deref());
+        if defaults.any(is_captured) { Err(captured_call(&caller.name)) } else { Ok(()) }
     }
 
     /// 0A000 unless the present expressions of a table call the routines that `recorded` has edges to.

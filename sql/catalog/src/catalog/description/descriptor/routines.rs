@@ -41,6 +41,8 @@ pub(super) struct RoutineMessage {
     settings: Vec<u8>,
     #[prost(message, repeated, tag = "15")]
     uses: Vec<EdgeMessage>,
+    #[prost(message, repeated, tag = "16")]
+    names: Vec<PinnedNames>,
 }
 
 pub(super) fn routine_message(it: &Routine) -> RoutineMessage {
@@ -51,6 +53,7 @@ pub(super) fn routine_message(it: &Routine) -> RoutineMessage {
         returns_set: it.returns_set,
         language: pack(&it.language),
         body: pack(&it.body),
+        names: it.names.iter().map(|names| PinnedNames::clone(names)).collect(),
         volatility: pack(&it.volatility),
         is_strict: it.is_strict,
         is_leakproof: it.is_leakproof,
@@ -83,6 +86,7 @@ pub(super) fn read_routine(
         returns_set: stored.returns_set,
         language: unpack(&stored.language)?,
         body: unpack(&stored.body)?,
+        names: stored.names.into_iter().map(Into::into).collect(),
         volatility: unpack(&stored.volatility)?,
         is_strict: stored.is_strict,
         is_leakproof: stored.is_leakproof,

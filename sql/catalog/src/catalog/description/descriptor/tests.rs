@@ -178,6 +178,7 @@ fn random_routine(schema: &Schema, rng: &mut StdRng) -> Routine {
         returns_set: rng.random(),
         language: ddl::Language::Plpgsql,
         body: ddl::RoutineBody::Atomic(vec![text(rng)]),
+        names: vec![PinnedNames { routine: text(rng), ..Default::default() }.into()],
         volatility: ddl::RoutineVolatility::Stable,
         is_strict: rng.random(),
         is_leakproof: rng.random(),

@@ -46,6 +46,7 @@ impl Printer<'_> {
         Some(match expr {
             E::Identifier(name) => (self.name_reference(expr, std::slice::from_ref(name))?, Rank::Atom),
             E::CompoundIdentifier(parts) => (self.name_reference(expr, parts)?, Rank::Atom),
+            E::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => (number.clone(), Rank::Atom),
             E::QualifiedWildcard(name, _) => (self.whole_row(&parts_of(name))?, Rank::Atom),
             E::CompoundFieldAccess { root, access_chain } => (self.access_chain(root, access_chain)?, Rank::Atom),
             E::Subquery(query) => (self.subquery(query, false)?, of_subquery),
@@ -158,7 +159,7 @@ impl Printer<'_> {
     }
 
     /// An operand whose type the context decides, so that a literal must stay without one.
-    fn untyped(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
+    pub(super) fn untyped(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
         match self.bind(expr) {
             Some(Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. }) => {
                 Some(value.as_str().map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''"))))
@@ -192,7 +193,7 @@ impl Printer<'_> {
         }
     }
 
-    fn row_list(&mut self, items: &[ast::Expr]) -> Option<String> {
+    pub(super) fn row_list(&mut self, items: &[ast::Expr]) -> Option<String> {
         let mut texts = Vec::new();
         for item in items {
             let is_record = matches!(item, ast::Expr::QualifiedWildcard(..)) && self.bind(item)?.ty.is_record();
@@ -239,6 +240,9 @@ impl Printer<'_> {
         if let Some((text, _)) = self.column_reference(expr) {
             return Some(text);
         }
+        if let Some(text) = self.parameter(parts).filter(|_| self.binder.relation_column(parts).is_err()) {
+            return Some(text);
+        }
         let (last, qualifier) = parts.split_last()?;
         match fold(last) {
             name if name == "ctid" || name == "tableoid" => {
@@ -249,7 +253,7 @@ impl Printer<'_> {
     }
 
     fn whole_row(&self, name: &[ast::Ident]) -> Option<String> {
-        Some(self.item_name(name)? + ".*")
+        self.item_name(name).map(|item| item + ".*").or_else(|| self.parameter(name))
     }
 
     /// An item of a select list, of VALUES or of ROW. A cast keeps a whole row from being expanded there.
@@ -398,7 +402,6 @@ impl Printer<'_> {
         let Some(Typed { expr: bound, ty, .. }) = self.bind(expr) else {
             return Some(format!("{}({})", name.to_uppercase(), self.arguments(&list.args, &[])?));
         };
-        let level = &self.binder.level;
         let (callee, types) = match (&name[..], &bound) {
             ("coalesce" | "greatest" | "least", _) => {
                 let texts = list.args.iter().map(|argument| match argument {
@@ -427,13 +430,16 @@ impl Printer<'_> {
                 (callee, function.arguments.clone())
             }
             (_, Expr::Call(..)) => {
+                if let Some(text) = self.overloaded_call(call, &list.args, &bound) {
+                    return Some(text);
+                }
                 let (found, types) = self.binder.called_routine(call, &bound).unzip();
                 // The expressions of a table have no pinned names.
                 let found = found.filter(|_| self.binder.views.pinned.is_none());
                 (found.or_else(|| self.callee(&call.name))?, types.unwrap_or_default())
             }
             (_, Expr::Aggregate(at)) if call.within_group.is_empty() => {
-                (self.callee(&call.name)?, level.aggregates[*at].function.arguments.clone())
+                (self.callee(&call.name)?, self.binder.level.aggregates[*at].function.arguments.clone())
             }
             _ => (self.callee(&call.name)?, Vec::new()),
         };
@@ -456,6 +462,25 @@ impl Printer<'_> {
             Some(ast::WindowType::NamedWindow(name)) => format!("{text} OVER {}", quote_ident(&fold(name))),
             Some(ast::WindowType::WindowSpec(window)) => format!("{text} OVER {}", self.window(window)?),
         })
+    }
+
+    /// The call of a routine that has overloads, with the casts between integers that select it; otherwise `None`.
+    fn overloaded_call(&mut self, call: &ast::Function, arguments: &[FunctionArg], bound: &Expr) -> Option<String> {
+        let parts = Vec::from_iter(parts_of(&call.name).iter().map(fold));
+        let (name, schema) = parts.split_last().map(|(name, rest)| (name, rest.last().map(String::as_str)))?;
+        let pinned = self.binder.pinned_routines(schema, name)?;
+        let catalog = self.binder.catalog;
+        pinned.iter().find(|it| catalog.routines_in(it.schema.id, &it.name).any(|other| other.id != it.id))?;
+        let (callee, types) = (self.callee(&call.name)?, self.binder.called_routine(call, bound)?.1);
+        let mut texts = Vec::new();
+        for (at, argument) in arguments.iter().enumerate() {
+            let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = argument else { return None };
+            texts.push(match types.get(at)? {
+                ty if ty.is_record() || *ty == Type::Unknown => self.untyped(value, Rank::Loose)?,
+                ty => self.unified(value, ty)?,
+            });
+        }
+        Some(format!("{callee}({})", texts.join(", ")))
     }
 
     fn inner_key(&mut self, key: &ast::Expr) -> Option<String> {

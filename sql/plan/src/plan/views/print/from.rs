@@ -25,7 +25,7 @@ impl Printer<'_> {
     }
 
     /// `next` is the index of the item's first relation, and is advanced past its last.
-    fn joined(&mut self, item: &ast::TableWithJoins, next: &mut usize) -> Option<String> {
+    pub(super) fn joined(&mut self, item: &ast::TableWithJoins, next: &mut usize) -> Option<String> {
         let first = *next;
         let mut text = self.factor(&item.relation, next)?;
         for join in &item.joins {

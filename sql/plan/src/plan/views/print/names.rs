@@ -140,7 +140,7 @@ impl LevelNames {
         Some((format!("{}.{}", quote_ident(&item.alias), quote_ident(&name)), name))
     }
 
-    fn has_alias(&self, alias: &String) -> bool {
+    pub(super) fn has_alias(&self, alias: &String) -> bool {
         self.relations.iter().chain(self.joins.values()).any(|item| item.alias == *alias)
     }
 

@@ -1,0 +1,178 @@
+//! Keeps the meaning of SQL-standard bodies when DDL changes the names around them.
+//!
+//! A body that was stored without pinned names gets them from the catalog as it was before the first such change. Below
+//! feature level 4 they cannot be stored, so a change that needs them is refused.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_levels::Feature;
+
+use super::Editor;
+use crate::catalog::{Address, Catalog, Description, Object, Routine};
+use crate::error::{Error, SqlState};
+use crate::exec::StatementContext;
+use crate::exec::ddl::user_types::with_dependents;
+use crate::parse::ddl::RoutineBody;
+use crate::plan::sql_routine::{Definition, pinned_relations};
+
+/// The changes of one statement that concern a routine.
+#[derive(Default)]
+struct NameChanges {
+    /// An object or a column has another name, or a routine has a new overload.
+    has_other_names: bool,
+    /// The former and the new names.
+    names: Vec<String>,
+}
+
+/// The changes of one object's names; `None` if there are none.
+fn name_changes(old: Option<&Object>, new: &Object) -> Option<NameChanges> {
+    let Some(old) = old else {
+        let names = vec![new.name().to_owned()];
+        return matches!(new, Object::Routine(_)).then_some(NameChanges { has_other_names: true, names });
+    };
+    let mut changes = NameChanges::default();
+    if (old.name(), old.schema()) != (new.name(), new.schema()) {
+        changes = NameChanges { has_other_names: true, names: vec![old.name().to_owned(), new.name().to_owned()] };
+    }
+    if let (Object::Table(old), Object::Table(new)) = (old, new) {
+        for column in &new.columns {
+            let was = old.columns.iter().find(|it| it.id == column.id).map(|it| &it.name);
+            if was != Some(&column.name) {
+                changes.has_other_names |= was.is_some();
+                changes.names.extend(was.into_iter().chain([&column.name]).cloned());
+            }
+        }
+    }
+    (!changes.names.is_empty()).then_some(changes)
+}
+
+/// `None` if a body cannot be bound. Other errors, such as a cancellation, end the statement.
+fn if_valid<T>(bound: Result<T, Error>) -> Result<Option<T>, Error> {
+    match bound {
+        Err(error) if matches!(error.code.class(), "0A" | "22" | "3F" | "42" | "55") => Ok(None),
+        bound => bound.map(Some),
+    }
+}
+
+impl Editor<'_> {
+    /// Whether every instance of the grid binds a body with its pinned names.
+    pub(super) fn can_pin_bodies(&self) -> bool {
+        self.context.database.feature_level() >= Feature::PinnedBodies.level()
+    }
+
+    fn changed_meaning(&self, routine: &Routine) -> Error {
+        let message = format!("this change would alter the meaning of {}", self.describe(Address::whole(routine.id)));
+        let hint = if self.can_pin_bodies() {
+            "Drop the routine, and create it again afterwards."
+        } else {
+            "Finalize the upgrade with quorate-admin gridUpgrade -finalize, or drop the routine and create it again \
+             afterwards."
+        };
+        Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
+    }
+
+    /// Protects the bodies that the edits since `before` could give another meaning. 0A000 where that is impossible.
+    pub(in crate::exec::ddl) fn keep_routine_bodies(&mut self, before: &Arc<Catalog>) -> Result<(), Error> {
+        if !before.has_routines() {
+            return Ok(());
+        }
+        let (after, mut concerned) = (self.catalog(), BTreeMap::<u32, NameChanges>::new());
+        for new in after.edited_since(before).into_iter().filter_map(|id| after.object(id)) {
+            let Some(changes) = name_changes(before.object(new.id()), new) else { continue };
+            let overloads =
+                after.routine(new.id()).into_iter().flat_map(|it| after.routines_in(it.schema.id, &it.name));
+            let users = overloads.map(|it| it.id).chain([new.id()]).flat_map(|id| before.dependent_objects(id));
+            for id in users.map(Object::id).chain([new.id()]) {
+                let known = concerned.entry(id).or_default();
+                known.has_other_names |= changes.has_other_names;
+                known.names.extend(changes.names.iter().cloned());
+            }
+        }
+        for (id, changes) in concerned {
+            if let (Some(old), Some(new)) = (before.routine(id), after.routine(id))
+                && !matches!(old.body, RoutineBody::Text(_))
+            {
+                self.keep_body(before, old, new, &changes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn keep_body(
+        &mut self,
+        before: &Arc<Catalog>,
+        old: &Routine,
+        new: &Routine,
+        changes: &NameChanges,
+    ) -> Result<(), Error> {
+        let (after, earlier) = (self.catalog(), StatementContext { catalog: before.clone(), ..self.context.clone() });
+        let (was, mut kept) = (Definition::new(old, before, &earlier), new.clone());
+        if old.names.is_empty() {
+            let Some(names) = if_valid(was.present_names())? else {
+                let is_at_risk = changes.names.iter().any(|name| was.mentions(name));
+                return if is_at_risk { Err(self.changed_meaning(new)) } else { Ok(()) };
+            };
+            kept.names = names;
+        }
+        let now = Definition::new(&kept, &after, &self.context);
+        if !self.can_pin_bodies() {
+            return if now.holds_unpinned() { Ok(()) } else { Err(self.changed_meaning(new)) };
+        }
+        // The routine must still run, and a dump must still restore it.
+        if changes.has_other_names
+            && if_valid(now.check().and_then(|()| now.present_body()))?.is_none()
+            && if_valid(was.check().and_then(|()| was.present_body()))?.is_some()
+        {
+            return Err(self.changed_meaning(new));
+        }
+        if let Some(names) = now.widened_names() {
+            kept.names = names;
+        }
+        if kept != *new {
+            kept.uses.extend(pinned_relations(&kept, &after));
+            kept.uses.sort_unstable();
+            kept.uses.dedup();
+            self.store(Description::Routine(Box::new(kept)));
+        }
+        Ok(())
+    }
+
+    /// Rewrites the literals in defaults and bodies after a label of the enum `id` has been renamed.
+    pub(in crate::exec::ddl) fn follow_labels_in_routines(
+        &mut self,
+        before: &Arc<Catalog>,
+        id: u32,
+    ) -> Result<(), Error> {
+        let (after, earlier) = (self.catalog(), StatementContext { catalog: before.clone(), ..self.context.clone() });
+        // A literal may also get its type from a column, or from the parameter of another routine.
+        let users = with_dependents(before, with_dependents(before, [id]));
+        for old in users.iter().filter_map(|id| after.routine(*id)) {
+            let mut new = Routine::clone(old);
+            if_valid(earlier.binder().rewrite_default_literals(&mut new, &after))?;
+            if !matches!(old.body, RoutineBody::Text(_))
+                && let Some(body) = if_valid(Definition::new(old, before, &earlier).body_with_labels_of(&after))?
+            {
+                new.body = body;
+            }
+            if new != **old {
+                self.store(Description::Routine(Box::new(new)));
+            }
+        }
+        // Only now do all defaults fit. The target of ON CONFLICT is bound apart, so its literals were not found.
+        let rewritten = self.catalog();
+        for id in users {
+            if let (Some(old), Some(new)) = (before.routine(id), rewritten.routine(id))
+                && !matches!(old.body, RoutineBody::Text(_))
+                && if_valid(Definition::new(new, &rewritten, &self.context).check())?.is_none()
+                && if_valid(Definition::new(old, before, &earlier).check())?.is_some()
+            {
+                return Err(Error::unsupported(
+                    format_args!("renaming a label that {} uses in this way", self.describe(Address::whole(id))),
+                    "Drop the routine, and create it again afterwards.",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
