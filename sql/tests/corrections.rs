@@ -587,3 +587,18 @@ fn a_body_of_level_3_is_protected_by_refusals_and_pinned_after_the_upgrade() {
     assert_eq!(client.run(query), "1,1,2024-02-01,1,0,open,5,2");
     assert_eq!(client.run("select precise(2)"), "2");
 }
+
+#[test]
+fn below_level_4_a_star_may_gain_a_column_whose_name_the_body_uses_otherwise() {
+    let mut client = Client::at_level(3);
+    client.run(
+        "create table o (id int); create table u (id int, status text);
+         insert into o values (1); insert into u values (1, 'open');
+         create function listed() returns setof o begin atomic
+             select o.* from o join u using (id) where u.status = 'open'; end;
+         create function owned(owner int) returns setof o begin atomic select * from o where id = owner; end",
+    );
+    client.run("alter table o add status text default 'new'");
+    assert_eq!(client.run("select status from listed()"), "new");
+    assert_eq!(client.refused("alter table o add owner int"), SqlState::FEATURE_NOT_SUPPORTED);
+}

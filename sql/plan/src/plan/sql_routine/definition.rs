@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use super::{Parameters, RETURN, as_query, declared_types, result_type, statements, texts};
+use crate::catalog::oids::{row_array_type, row_type};
 use crate::catalog::{Catalog, PinnedColumn, PinnedName, PinnedNames, Routine, text_in_new_version, user_type_of};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::format::{FormatSettings, to_text};
+use crate::keywords::quote_ident;
 use crate::parse::ddl::RoutineBody;
 use crate::parse::qualify::{string_positions, with_strings};
 use crate::parse::{Positions, Statement, parse_in};
@@ -83,6 +85,10 @@ impl Changes<'_> {
     fn may_affect_stars(&self, text: &str) -> bool {
         self.has_other_columns && (text.contains('*') || mentions(text, "table"))
     }
+}
+
+fn is_row_type_of(ty: u32, table: u32) -> bool {
+    ty == row_type(table) || ty == row_array_type(table)
 }
 
 /// The stored text of each statement.
@@ -264,16 +270,31 @@ impl<'a> Definition<'a> {
 
     /// Whether the text of a statement means the same with its pinned names as without them.
     fn is_same_unpinned(&self, index: usize, text: &str, pinned: &Arc<PinnedNames>) -> bool {
+        self.is_same_unpinned_as(index, text, pinned, &|printed| printed)
+    }
+
+    /// As [`Definition::is_same_unpinned`], after `adjust` has changed the text that is printed with the pinned names.
+    fn is_same_unpinned_as(
+        &self,
+        index: usize,
+        text: &str,
+        pinned: &Arc<PinnedNames>,
+        adjust: &dyn Fn(String) -> String,
+    ) -> bool {
         let Ok(Findings { names, .. }) = self.bind(text, Names::Qualified, None) else { return false };
         let present = Arc::new(names);
         self.calls(text, Names::Pinned(pinned)) == Some(present.routines.iter().map(|routine| routine.oid).collect())
-            && self.print(index, text, pinned).is_some_and(|meant| self.print(index, text, &present) == Some(meant))
+            && self
+                .print(index, text, pinned)
+                .is_some_and(|meant| self.print(index, text, &present) == Some(adjust(meant)))
     }
 
     /// Whether the names in the text would keep their meaning if they were not pinned. `*` may gain columns.
     pub fn holds_unpinned(&self) -> bool {
         texts(&self.routine.body).iter().zip(&self.routine.names).enumerate().all(|(index, (text, pinned))| {
-            !self.changes(pinned).may_affect_names(text) || self.is_same_unpinned(index, text, pinned)
+            !self.changes(pinned).may_affect_names(text)
+                || self.is_same_unpinned(index, text, pinned)
+                || self.gains_only_columns(index, text, pinned)
         })
     }
 
@@ -314,32 +335,61 @@ impl<'a> Definition<'a> {
         Ok(body)
     }
 
-    /// The pinned names with the new columns of the last statement's relations, if only those make its rows fit the
-    /// result type again. That keeps `RETURNS SETOF t` with `SELECT * FROM t` valid after ADD COLUMN, as in 0.3.
-    pub fn widened_names(&self) -> Option<Vec<Arc<PinnedNames>>> {
-        let Definition { routine, catalog, context } = *self;
-        let (text, pinned) = (texts(&routine.body).pop()?, routine.names.last()?);
-        let (_, ty) = declared_types(routine, catalog).filter(|(_, ty)| ty.is_record())?;
-        let result = result_type(routine, &ty, &statements(routine, context.database()).ok()?, catalog).ok()??;
-        self.bind(&text, Names::Pinned(pinned), Some(&result)).err()?;
-        let mut widened = PinnedNames::clone(pinned);
+    /// The names of a statement with the new columns of its relations, which only `*` can reach. Also returns the
+    /// pairs of a column's made-up name and its real one.
+    fn widened(&self, text: &str, pinned: &PinnedNames) -> (Arc<PinnedNames>, Vec<(String, &'a str)>) {
+        let (catalog, mut widened, mut hidden): (&'a Catalog, _, _) = (self.catalog, pinned.clone(), Vec::new());
         for relation in &mut widened.relations {
-            for column in catalog.table_by_id(relation.oid).iter().flat_map(|table| &table.columns) {
+            for column in catalog.table_by_id(relation.oid).into_iter().flat_map(|table| &table.columns) {
                 if relation.columns.iter().any(|known| known.id as usize == column.id) {
                     continue;
                 }
-                // Only `*` may reach it.
-                let is_taken = mentions(&text, &column.name)
-                    || mentions(&text, "natural")
-                    || relation.columns.iter().any(|known| known.name == column.name);
-                let name =
-                    if is_taken { format!("column {}.{}", relation.oid, column.id) } else { column.name.clone() };
-                relation.columns.push(PinnedColumn { id: u32::try_from(column.id).ok()?, name });
+                let mut name = column.name.clone();
+                if mentions(text, &name)
+                    || mentions(text, "natural")
+                    || relation.columns.iter().any(|it| it.name == name)
+                {
+                    name = format!("column {}.{}", relation.oid, column.id);
+                    hidden.push((name.clone(), column.name.as_str()));
+                }
+                relation.columns.push(PinnedColumn { id: column.id as u32, name });
             }
         }
-        let (mut names, widened) = (routine.names.clone(), Arc::new(widened));
-        self.bind(&text, Names::Pinned(&widened), Some(&result)).ok()?;
-        *names.last_mut()? = widened;
+        (Arc::new(widened), hidden)
+    }
+
+    /// Whether the text of a statement without its pinned names differs only in the columns that `*` gains.
+    fn gains_only_columns(&self, index: usize, text: &str, pinned: &PinnedNames) -> bool {
+        let (widened, hidden) = self.widened(text, pinned);
+        let with_real_names = |printed: String| {
+            hidden.iter().fold(printed, |printed, (made_up, real)| {
+                let made_up = quote_ident(made_up);
+                printed.replace(&format!(" AS {made_up}"), "").replace(&made_up, &quote_ident(real))
+            })
+        };
+        self.is_same_unpinned_as(index, text, &widened, &with_real_names)
+    }
+
+    /// The pinned names with new columns in those statements whose rows must keep fitting a table's row type, as in
+    /// 0.3: `SELECT * FROM t` for `RETURNS SETOF t`, or `ROW(t.*)::t`.
+    pub fn widened_names(&self) -> Option<Vec<Arc<PinnedNames>>> {
+        let Definition { routine, catalog, context } = *self;
+        let (_, ty) = declared_types(routine, catalog)?;
+        let result = match ty.is_record() {
+            true => result_type(routine, &ty, &statements(routine, context.database()).ok()?, catalog).ok()?,
+            false => None,
+        };
+        let mut names = routine.names.clone();
+        for (index, (text, pinned)) in texts(&routine.body).iter().zip(&mut names).enumerate() {
+            let result = result.as_ref().filter(|_| index + 1 == routine.names.len());
+            let (widened, _) = self.widened(text, pinned);
+            let mut grown = widened.relations.iter().zip(&pinned.relations).filter(|(new, old)| new != old);
+            let names_row_type = grown.any(|(it, _)| pinned.types.iter().any(|ty| is_row_type_of(ty.oid, it.oid)));
+            let binds = |names: &Arc<PinnedNames>| self.bind(text, Names::Pinned(names), result).is_ok();
+            if widened != *pinned && (names_row_type || !binds(pinned)) && binds(&widened) {
+                *pinned = widened;
+            }
+        }
         Some(names)
     }
 }
