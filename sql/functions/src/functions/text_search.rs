@@ -12,6 +12,8 @@ mod rank;
 mod tokens;
 mod vectors;
 
+use std::any::Any;
+
 use self::dictionary::Dictionary;
 use self::documents::{to_tsvector, ts_headline};
 use self::queries::{FOLLOWED_BY, from_syntax, from_words, join};
@@ -134,10 +136,16 @@ fn with_dictionary<'a>(
     context: Context<'_>,
     arguments: &'a [Value],
 ) -> Result<(&'static Dictionary, &'a [Value]), Error> {
-    match arguments[0].datum::<Config>() {
-        Ok(config) => Ok((Dictionary::of(*config)?, &arguments[1..])),
-        Err(_) => Ok((Dictionary::of(default_config(context)?)?, arguments)),
+    match downcast::<Config>(&arguments[0]) {
+        Some(config) => Ok((Dictionary::of(*config)?, &arguments[1..])),
+        None => Ok((Dictionary::of(default_config(context)?)?, arguments)),
     }
+}
+
+/// The datum of an argument that may have another type. [`Value::datum`] would print a whole document into its error.
+fn downcast<T: Any>(value: &Value) -> Option<&T> {
+    let Value::Datum(datum) = value else { return None };
+    (&**datum as &dyn Any).downcast_ref()
 }
 
 /// Bounds the memory of ranking and highlighting, which grows with the document times the query.

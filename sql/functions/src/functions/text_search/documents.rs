@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::dictionary::Dictionary;
 use super::headline::headline;
 use super::headline_options::Options;
-use super::{Context, text, with_dictionary};
+use super::{Context, downcast, text, with_dictionary};
 use crate::cancel::check_interrupt;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Json, Jsonb, Kind, Quoted};
@@ -54,7 +54,7 @@ fn vector_of(dictionary: &Dictionary, text: &str) -> Result<TsVector, Error> {
 
 /// The text of a `json` or `jsonb` value.
 fn json_text(value: &Value) -> Result<Cow<'_, str>, Error> {
-    if let Ok(json) = value.datum::<Json>() {
+    if let Some(json) = downcast::<Json>(value) {
         return Ok(json.as_str().into());
     }
     let mut text = String::new();
@@ -142,5 +142,8 @@ pub(super) fn ts_headline(context: Context<'_>, arguments: &[Value]) -> Result<V
         }
         super::headline::limit_size(&out)
     })?;
-    if document.datum::<Json>().is_ok() { Json::generated(out).map(Value::of) } else { Jsonb::new(&out).map(Value::of) }
+    match downcast::<Json>(document) {
+        Some(_) => Json::generated(out).map(Value::of),
+        None => Jsonb::new(&out).map(Value::of),
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use super::dictionary::Dictionary;
 use super::{Context, text, with_dictionary};
+use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::extended::text_search::{Item, Node, Operator, QueryBuilder, Syntax, Term, TsQuery, parse_query};
 use crate::format::to_text;
@@ -14,6 +15,7 @@ pub(super) const FOLLOWED_BY: Operator = Operator::Phrase(1);
 
 /// Adds the lexemes of an operand's text as one subtree, joined by `operator`.
 fn add_words(dictionary: &Dictionary, operand: &Term, operator: Operator, out: &mut QueryBuilder) -> Result<(), Error> {
+    check_interrupt()?;
     let mut previous = None;
     dictionary.for_each_word(&operand.text, 0, |word| {
         let Some(lexeme) = word.lexeme else { return Ok(()) };
