@@ -10,7 +10,7 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup_lookup::{Found, RestorePoint};
+use super::backup_lookup::{Found, RestorePoint, unusable};
 use super::port::{Depth, Port, PortError};
 use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::validation::require;
@@ -29,10 +29,6 @@ const ADVICE_TIME: Duration = Duration::from_secs(10);
 
 /// The folder in which a location is tried for databases that do not exist yet. It is no valid database name.
 const PROBE_FOLDER: &str = ".probe";
-
-pub(super) fn unusable(why: String) -> Refused {
-    BackupError::Unusable(why).into()
-}
 
 pub(super) fn selector(text: &str) -> Result<Selector<'_>, Refused> {
     let selector = Selector::parse(text);

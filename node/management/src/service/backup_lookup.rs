@@ -10,7 +10,6 @@ use futures::StreamExt as _;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup::unusable;
 use super::port::{Depth, Port};
 use crate::commands::Refused;
 use crate::commands::backup::BackupError;
@@ -22,6 +21,10 @@ use crate::planning::backup_names::{LocationIndex, Owner, Selector, choose_owner
 
 /// Folders of a location that are read concurrently.
 pub(super) const FOLDERS_AT_ONCE: usize = 8;
+
+pub(super) fn unusable(why: String) -> Refused {
+    BackupError::Unusable(why).into()
+}
 
 /// The backups of one database in one folder.
 pub(super) struct Series {

@@ -7,8 +7,8 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup::{location_root, per_second, selector, unusable};
-use super::backup_lookup::{Choice, FOLDERS_AT_ONCE, RestorePoint, Series};
+use super::backup::{location_root, per_second, selector};
+use super::backup_lookup::{Choice, FOLDERS_AT_ONCE, RestorePoint, Series, unusable};
 use super::port::{Depth, Port, PortError};
 use crate::commands::backup::Change;
 use crate::commands::grid_restore::{GridRestore, Source};
