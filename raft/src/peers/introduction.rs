@@ -8,7 +8,7 @@
 //! an old copy of its data directory, in which votes and entries are missing that the others count on. An instance counts its starts, but a
 //! copy goes on counting from where it was made; so each start also draws a random number. Everybody remembers the newest start of each other,
 //! and says it. A process that is told of a start that its own directory has not seen is *overtaken*, and ends before anything else is exchanged.
-//! So is one whose log has gone back within a start ([`marks`]).
+//! So is one whose log has gone back within a start (see the `marks` module).
 //!
 //! A start is remembered only when its process goes on after it was told what is known of it, and a process asks everybody before it does
 //! anything else ([`Peers::enter`](super::Peers::enter)). Else a copy that ends in a moment would be remembered, and the right directory refused in its place.
