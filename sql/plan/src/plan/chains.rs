@@ -15,7 +15,7 @@ const SHORT_CHAIN: usize = 32;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChainDepth {
     own: usize,
-    /// Those of its deepest operand, which may end up below all of its own.
+    /// The levels that lists add to the deepest operand. They may all lie below the levels of this node.
     below: usize,
 }
 

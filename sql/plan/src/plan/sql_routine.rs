@@ -45,7 +45,7 @@ pub struct Parameters<'a> {
     routine: &'a Routine,
     types: &'a [Type],
     values: &'a [Value],
-    /// Those of the statement at hand.
+    /// The pinned names of the statement that is being bound.
     names: Option<&'a Arc<PinnedNames>>,
     /// While a new SQL-standard body is bound: the schema of the unqualified name at each position.
     found: Option<&'a Mutex<BTreeMap<u32, String>>>,
