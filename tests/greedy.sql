@@ -21,7 +21,7 @@
 53200 SELECT string_agg(repeat('x', 1000000), g::text) FROM generate_series(1, 3000) g
 53200 SELECT array_agg(repeat(g::text, 100000) ORDER BY g) FROM generate_series(1, 30000) g
 53200 SELECT count(DISTINCT repeat(g::text, 100000)) FROM generate_series(1, 30000) g
-53200 SELECT max(length(s)) FROM (SELECT string_agg(repeat('x', 100000), '') OVER (ORDER BY g) AS s FROM generate_series(1, 30000) g) w
+53200 SELECT max(length(s)) FROM (SELECT string_agg(repeat('x', 5000000), '') OVER (ORDER BY g) AS s FROM generate_series(1, 30000) g) w
 53200 SELECT max(v), max(n) FROM (SELECT repeat(g::text, 10000) AS v, count(*) OVER () AS n FROM generate_series(1, 300000) g) w
 53200 SELECT ARRAY(SELECT repeat(g::text, 1000) FROM generate_series(1, 3000000) g)
 53200 WITH RECURSIVE r(v) AS (SELECT 'x'::text UNION ALL SELECT v || v FROM r) SELECT max(length(v)) FROM r

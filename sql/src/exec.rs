@@ -1,10 +1,12 @@
 //! Running plans against a transaction.
 //!
 //! [`Run`] is what one execution of a plan owns: the session's context, parameters, and what was worked out first. Streams keep their own
-//! place and are pulled with the transaction handed in each time, so that a half-read result holds no borrow. Rows come in batches; what must
-//! be held (sorting, grouping, DISTINCT) counts against `work_memory`; beyond it the engine takes over, and without one it fails with 53200.
+//! place and are pulled with the transaction handed in each time, so that a half-read result holds no borrow. Rows come in batches.
+//! Operators that hold rows [spill] them beyond their work memory.
 
 mod aggregate;
+mod bitmap;
+mod blocking;
 mod collected;
 pub mod context;
 pub mod copy;
@@ -32,20 +34,19 @@ mod profile;
 mod pushdown;
 mod reader;
 mod referential_actions;
-pub mod relational;
 pub(crate) mod routines;
 mod row_limits;
 mod row_writer;
 mod select;
 mod source;
-mod spool;
+pub(crate) mod spill;
 pub(crate) mod statement;
 mod statement_end;
 mod table_owner;
 mod triggers;
 mod upsert;
 pub(crate) mod verify;
-pub mod window;
+mod window;
 mod write;
 
 use std::sync::Arc;
@@ -61,11 +62,12 @@ pub use parts::run_parts;
 pub use profile::{Meter, Profile, explain_analyze};
 pub use reader::{Batcher, Reader};
 pub use row_limits::ROW_BYTES_MAX;
-pub use select::{SelectStream, compare_values as order_of};
+pub use select::SelectStream;
 pub use statement_end::StatementEnd;
 pub use verify::IndexReport;
 pub use write::{Written, change, insert};
 
+use self::spill::SpoolSpace;
 use crate::error::{Error, SqlState};
 use crate::plan::binder::Prerequisite;
 use crate::plan::expression::{Scope, Slot};
@@ -75,6 +77,8 @@ use crate::value::{Array, Row, Value, row_memory};
 
 /// Rows of one batch at most.
 pub const BATCH_ROWS: usize = 1024;
+/// A batch ends with the row that makes it this large.
+const BATCH_BYTES: usize = 4 << 20;
 
 /// One execution of a plan.
 pub struct Run {
@@ -90,8 +94,6 @@ pub struct Run {
     pub work_memory: usize,
     /// Whether it can be left to the commit to find keys that are taken: that is part of the statement, and is repeated if it loses.
     pub commits: bool,
-    /// Runs what the stages of a compiled plan cannot.
-    pub engine: Arc<dyn relational::Engine>,
     /// The CTEs, and the inputs of correlated plans, that are read once and kept.
     pub materialized: Materialized,
     /// Set by EXPLAIN ANALYZE.
@@ -107,7 +109,6 @@ impl Run {
             slots: Vec::new(),
             work_memory: context.remembered.work_memory,
             commits: false,
-            engine: context.remembered.engine.clone(),
             materialized: Materialized::default(),
             profile: None,
             context,
@@ -133,23 +134,28 @@ impl Run {
         Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots, arguments: &[] }
     }
 
-    /// Fails once more is held than a stage may hold.
+    /// The bytes that an operator may hold before it spills, unless it can borrow more.
+    fn spill_threshold(&self) -> usize {
+        self.context.settings.work_memory().map_or(self.work_memory, |bytes| bytes.min(self.work_memory))
+    }
+
+    fn spool_space(&self) -> &Arc<SpoolSpace> {
+        let scratch = &self.context.remembered.scratch;
+        self.materialized.space.get_or_init(|| SpoolSpace::new(scratch.clone(), self.spill_threshold()))
+    }
+
+    /// Limits an intermediate result that cannot spill.
     ///
     /// # Errors
     /// 53200.
     pub fn check_memory(&self, held: usize) -> Result<(), Error> {
-        if held <= self.work_memory { Ok(()) } else { Err(self.too_much()) }
-    }
-
-    /// What is said when a stage would hold more than it may.
-    fn too_much(&self) -> Error {
-        let detail = format!(
-            "The statement holds more than {} bytes for sorting, grouping or collecting rows.",
-            self.work_memory
-        );
-        Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
+        if held <= self.work_memory {
+            return Ok(());
+        }
+        let detail = format!("The statement holds more than {} bytes of rows that cannot spill.", self.work_memory);
+        Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
             .with_detail(detail)
-            .with_hint("Select fewer rows or columns.")
+            .with_hint("Select fewer rows or columns."))
     }
 
     /// Works out the prerequisites, in order. What is wrong with the data there is said by whatever reads the slot, if anything does.

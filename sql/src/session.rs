@@ -127,7 +127,7 @@ impl Session {
         let identity = Arc::new(Identity::new(user, database_name, environment.process_id));
         let coordination =
             Coordination::new(database.clone(), environment.timer.clone(), environment.process_id, &identity.user);
-        let (engine, work_memory) = (environment.engine.clone(), environment.work_memory);
+        let (scratch, work_memory) = (environment.scratch.clone(), environment.work_memory);
         Ok(Session {
             database,
             environment,
@@ -135,7 +135,7 @@ impl Session {
             settings,
             cancel: coordination.member.cancel.clone(),
             transaction_id: coordination.member.transaction.clone(),
-            remembered: Arc::new(Remembered::new(coordination, engine, work_memory)),
+            remembered: Arc::new(Remembered::new(coordination, scratch, work_memory)),
             block: Block::None,
             block_began: None,
             chained_modes: TransactionModes::default(),

@@ -10,7 +10,6 @@ use futures::future::{BoxFuture, pending};
 use quorate_sql::catalog::OutdatedKind;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::exec::Build;
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::format::to_text;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Execution, Session, Timer};
@@ -41,7 +40,7 @@ impl Client {
             process_id: 1,
             startup_parameters: Vec::new(),
             work_memory: 64 << 20,
-            engine: Arc::new(NoEngine),
+            scratch: Arc::default(),
         };
         let session = Session::new(Arc::new(database.clone()), "ann".into(), "test".into(), environment).unwrap();
         Client { database, session }

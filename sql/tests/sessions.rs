@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::executor::block_on;
 use futures::future::{BoxFuture, join, pending};
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Execution, RowStream, Session, Timer, TransactionStatus};
 use quorate_sql::storage::Database as _;
@@ -31,7 +30,7 @@ fn session_with(database: &MemoryDatabase, startup_parameters: Vec<(String, Stri
         process_id: 1,
         startup_parameters,
         work_memory: 64 << 20,
-        engine: Arc::new(NoEngine),
+        scratch: Arc::default(),
     };
     Session::new(Arc::new(database.clone()), "ann".to_owned(), "test".to_owned(), environment).expect("valid settings")
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::executor::block_on;
 use futures::future::{BoxFuture, pending};
 use quorate_sql::error::Error;
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Execution, Session, Timer};
 use quorate_sql::value::{Row, Value};
@@ -55,7 +54,7 @@ fn session() -> Session {
         process_id: 1,
         startup_parameters: Vec::new(),
         work_memory: 64 << 20,
-        engine: Arc::new(NoEngine),
+        scratch: Arc::default(),
     };
     let mut session = Session::new(Arc::new(MemoryDatabase::new()), "ann".to_owned(), "test".to_owned(), environment)
         .expect("a session");

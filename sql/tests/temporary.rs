@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::executor::block_on;
 use futures::future::{BoxFuture, pending};
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Session, Timer};
 use quorate_sql::storage::Database as _;
@@ -27,7 +26,7 @@ fn temporary_objects_stay_out_of_the_stored_catalog_at_feature_level_2() {
         process_id: 1,
         startup_parameters: Vec::new(),
         work_memory: 64 << 20,
-        engine: Arc::new(NoEngine),
+        scratch: Arc::default(),
     };
     let mut session = Session::new(Arc::new(database.clone()), "ann".into(), "test".into(), environment).unwrap();
     let mut run = |sql: &str| {

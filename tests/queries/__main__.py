@@ -10,7 +10,7 @@ from programs.harness.ports import Ports
 from programs.harness.process import HarnessError, exit_on_signals
 
 from . import schema
-from .comparison import EXECUTORS, Comparison
+from .comparison import WORK_MEMORIES, Comparison
 from .session import Session, SqlError
 
 
@@ -32,7 +32,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, default=2, metavar="N", help="each has its own data (default: 2)")
     parser.add_argument("--cases", type=int, default=150, metavar="N", help="statements for each seed (default: 150)")
     parser.add_argument("--case", type=int, metavar="N", help="print and run only this case of the first seed")
-    parser.add_argument("--executor", choices=EXECUTORS, action="append", help="may be repeated (default: all)")
+    parser.add_argument("--memory", choices=WORK_MEMORIES, help="only this work memory (default: both)")
     parser.add_argument("--shrink", type=int, default=10, metavar="N", help="failures to shrink (default: 10)")
     parser.add_argument("--timeout", type=float, default=20, metavar="SECONDS", help="for a statement (default: 20)")
     return parser.parse_args()
@@ -67,8 +67,9 @@ def main() -> int:
             }
         else:
             tested = {
-                executor: Session(quorate_url, arguments.timeout, f"SET quorate.executor = '{executor}'")
-                for executor in arguments.executor or EXECUTORS
+                name: Session(quorate_url, arguments.timeout, f"SET quorate.work_memory = {kilobytes}")
+                for name, kilobytes in WORK_MEMORIES.items()
+                if arguments.memory in (None, name)
             }
         comparison = Comparison(Session(postgres_url, 2, "SET jit = off"), tested, arguments.shrink)
         single = arguments.case is not None

@@ -10,7 +10,8 @@ from .session import Answer, Row, Session, SqlError, difference
 from .statements import Statement, generate
 from .tree import Part, render, shrink
 
-EXECUTORS = ("auto", "rows", "batches")
+# Values of `quorate.work_memory`. With the tiny one, every operator spills after a few rows.
+WORK_MEMORIES = {"normal": 0, "tiny": 1}
 _REFUSAL = "0A000"
 # Cases above these limits are skipped. The cost is PostgreSQL's estimate.
 _MAX_COST = 10_000
@@ -25,11 +26,11 @@ class Skipped(Exception):
 
 @dataclass(frozen=True)
 class Configuration:
-    executor: str
+    mode: str
     variant: str
 
     def __str__(self) -> str:
-        return f"{self.executor}/{self.variant}"
+        return f"{self.mode}/{self.variant}"
 
 
 @dataclass(frozen=True)
@@ -47,7 +48,7 @@ class Failure:
 
 
 class Comparison:
-    """`quorate` has one session for each executor. Only the first `shrinks` failures are shrunk."""
+    """`quorate` has one session for each mode, such as a work memory. The first `shrinks` failures are shrunk."""
 
     def __init__(self, postgres: Session, quorate: Mapping[str, Session], shrinks: int) -> None:
         self._postgres, self._quorate, self._shrinks = postgres, quorate, shrinks
@@ -77,7 +78,7 @@ class Comparison:
             (self._refusals if failure.refused else self._failures)[kind].append(f"{seed}:{case}")
             if not failure.refused:
                 print(f"\nFAILED seed {seed}, case {case}: {kind}")
-                print(f"  executor/tables: {', '.join(str(it) for it, _ in found)}")
+                print(f"  mode/tables: {', '.join(str(it) for it, _ in found)}")
                 print(_describe(statement, configuration, failure), flush=True)
                 self._print_shrunk(statement, configuration, kind)
 
@@ -97,7 +98,7 @@ class Comparison:
         rendered = render(statement.tree, configuration.variant)
         target = statement.target and f"{configuration.variant}_{statement.target}"
         try:
-            answers = self._quorate[configuration.executor].answers(rendered, target)
+            answers = self._quorate[configuration.mode].answers(rendered, target)
         except SqlError as error:
             return Failure(_generalized(error), expected[0], error)
         for execution, (wanted, answer) in enumerate(zip(expected, answers, strict=True)):
@@ -151,7 +152,7 @@ def _generalized(error: SqlError) -> str:
 
 def _statement_text(statement: Statement, variant: str) -> str:
     rendered = render(statement.tree, variant)
-    lines = [f"    {rendered.text};"]
+    lines = [f"    {text};" for text in (*rendered.setup, rendered.text)]
     for execution in range(2 if rendered.parameters else 0):
         values = (f"${n} = {it.values[execution]!r} (OID {it.oid})" for n, it in enumerate(rendered.parameters, 1))
         lines.append(f"    execution {execution + 1}: {', '.join(values)}")

@@ -20,6 +20,13 @@ _OIDS = {
     Kind.TEXT: ((25, 1009), (1043, 1015)),
     Kind.TIMESTAMP: ((1114, 1115),),
 }
+# Other types that a value can be cast to and still be compared with its own kind, through a mixed operator.
+_RELATED_TYPES = {
+    Kind.INTEGER: ("float8", "float4", "numeric"),
+    Kind.NUMERIC: ("float8", "float4", "bigint"),
+    Kind.TEXT: ("varchar", "char(8)", "name"),
+    Kind.TIMESTAMP: ("date", "timestamptz"),
+}
 
 
 @dataclass(frozen=True)
@@ -101,6 +108,10 @@ class Expressions(ABC):
         weights = [(1 + a.indexed) * (1 + b.indexed) * min(a.span, b.span) / max(a.span, b.span) for a, b in pairs]
         return self.rng.choices(pairs, weights)[0] if pairs else None
 
+    def operand(self, field: Field) -> str:
+        """The field as one side of a comparison, sometimes with another type."""
+        return f"({field.text})::{self.rng.choice(_RELATED_TYPES[field.kind])}" if self.chance(0.12) else field.text
+
     def value(self, field: Field, nulls: float) -> str | None:
         return None if self.chance(nulls) else field.kind.text(int((field.span + 1) * self.rng.random() ** 1.5))
 
@@ -120,7 +131,7 @@ class Expressions(ABC):
         literal = field.kind.literal(values[0])
         if not self.chance(self.parameter_share):
             return literal
-        oid = 0 if field.indexed and self.chance(0.4) else self.rng.choice(_OIDS[field.kind])[0]
+        oid = 0 if self.chance(0.4) else self.rng.choice(_OIDS[field.kind])[0]
         return sql(Parameter(oid, values), simpler=[literal])
 
     def array(self, field: Field) -> Part:
@@ -188,12 +199,10 @@ class Expressions(ABC):
             others = self.rng.choice(scope.outer) if scope.outer and self.chance(0.5) else scope.fields
             pair = self.pair(scope.fields, others)
             comparison = self.one_of(*COMPARISONS, "IS DISTINCT FROM")
-            return f"{pair[0].text} {comparison} {pair[1].text}" if pair else f"{name} IS NOT NULL"
+            return f"{self.operand(pair[0])} {comparison} {pair[1].text}" if pair else f"{name} IS NOT NULL"
 
         def with_expression() -> Part:
-            return sql(
-                self.expression(scope, field.kind), f" {operator} ", self.constant(replace(field, indexed=False))
-            )
+            return sql(self.expression(scope, field.kind), f" {operator} ", self.constant(field))
 
         def indexed_expression() -> Part:
             if field.kind == Kind.TEXT:

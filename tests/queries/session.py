@@ -1,10 +1,11 @@
 """Runs a generated statement on one server, and compares two answers."""
 
+import contextlib
 import re
 import select
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from psycopg import OperationalError, pq
@@ -75,12 +76,27 @@ class Session:
 
     def cost(self, statement: Rendered) -> float:
         """PostgreSQL's estimate for the statement, with its first parameter values."""
-        self._prepare(f"EXPLAIN {statement.text}", statement)
-        plan = _rows(self._execute_prepared(statement, 0))
+        with self._after_setup(statement):
+            self._prepare(f"EXPLAIN {statement.text}", statement)
+            plan = _rows(self._execute_prepared(statement, 0))
         return float(re.findall(r"\.\.([\d.]+) rows", plan[0][0] or "")[0])
 
     def answers(self, statement: Rendered, target: str | None) -> list[Answer]:
         """Prepares the statement once, and runs it with each set of parameter values. Changes are rolled back."""
+        with self._after_setup(statement):
+            return self._answers(statement, target)
+
+    @contextlib.contextmanager
+    def _after_setup(self, statement: Rendered) -> Iterator[None]:
+        try:
+            for text in ("BEGIN", *statement.setup) if statement.setup else ():
+                self.execute(text)
+            yield
+        finally:
+            if statement.setup:
+                self.execute("ROLLBACK")
+
+    def _answers(self, statement: Rendered, target: str | None) -> list[Answer]:
         self._prepare(statement.text, statement)
         answers = []
         for execution in range(2 if statement.parameters else 1):

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from .expressions import COMPARISONS, Expressions, Field, Relation, Scope
 from .schema import TABLES, Kind, Table
-from .tree import Ordered, Parameter, Part, TableName, optional, sql
+from .tree import Ordered, Parameter, Part, Setup, TableName, optional, render, sql
 
 
 @dataclass(frozen=True)
@@ -81,6 +81,10 @@ class _Generator(Expressions):
     def statement(self) -> Statement:
         if self.chance(0.15):
             return self._write()
+        if self.chance(0.07):
+            return self._stored_query()
+        if self.chance(0.05):
+            return self._shared_cte()
         prefix, scope = self._with(Scope(), 0.15)
         if self.spend(scope, 0.04):
             source = self._table(scope)
@@ -92,6 +96,45 @@ class _Generator(Expressions):
             return Statement(sql(prefix, query.tree))
         limit = self._limit() if self.chance(0.65) else ""
         return Statement(sql(prefix, query.tree, optional(Ordered(), self._total_order(query), limit)))
+
+    def _stored_query(self) -> Statement:
+        """Defines a view or a function, changes the tables below it, and uses it."""
+        self.parameter_share = 0
+        query, fields = self._subquery(Scope(), None)
+        if self.chance(0.5):
+            definition, use = sql("CREATE VIEW stored AS ", query), "SELECT * FROM stored"
+        else:
+            result = ", ".join(f"{it.text} {it.kind.type}" for it in fields)
+            values = ", ".join(f"{it.text}::{it.kind.type}" for it in fields)
+            head = f"CREATE FUNCTION stored() RETURNS TABLE ({result}) BEGIN ATOMIC SELECT {values} FROM ("
+            definition, use = sql(head, query, ") q; END"), "SELECT * FROM stored()"
+        text = render(query, "").text
+        used = [it for it in TABLES if f" _{it.name} " in text or f"(_{it.name} " in text]
+        return Statement(sql(definition, Setup(), *map(self._change, used), use))
+
+    def _change(self, table: Table) -> Part:
+        first, second = (it.name for it in self.rng.sample(table.columns, 2))
+        actions = self.one_of(
+            [f"RENAME {first} TO renamed", f"ADD {first} int"],
+            [f"RENAME {first} TO renamed", f"RENAME {second} TO {first}", f"RENAME renamed TO {second}"],
+            ["ADD c1 int", "ADD c2 text"],
+            [f"RENAME TO renamed_{table.name}"],
+        )
+        return optional(*(sql("ALTER TABLE ", TableName(table.name), f" {it}", Setup()) for it in actions))
+
+    def _shared_cte(self) -> Statement:
+        """The references of a CTE must see the same rows, even if it may choose any."""
+        query, fields = self._subquery(Scope(nesting=1), None)
+        if self.chance(0.4):
+            body = sql("SELECT * FROM (", query, f") q LIMIT {self.one_of(1, 5, 20)}")
+            return Statement(sql("WITH w AS (", body, ") SELECT c1 FROM w EXCEPT ALL SELECT c1 FROM w"))
+        cte = Relation("w", fields)
+        left, right = self._aliased(cte), self._aliased(cte)
+        link = self._link(right, left.fields) or "true"
+        both = Source(sql(left.tree, " LEFT JOIN ", right.tree, " ON ", link), left.fields + right.fields)
+        scope = Scope(ctes=(cte,))
+        items, _ = self._items(scope.having(both.fields), None)
+        return Statement(sql("WITH w AS (", query, ") ", self._select(both, items, self._where(scope, both))))
 
     def _alias(self, prefix: str) -> str:
         return f"{prefix}{next(self._numbers)}"
@@ -140,7 +183,7 @@ class _Generator(Expressions):
         pair, second = self.pair(inner.fields, others), self.pair(inner.fields, others)
         if not pair or not second:
             return None
-        left, right = pair[0].text, pair[1].text
+        left, right = self.operand(pair[0]), pair[1].text
         plain = self.one_of(f"{left} = {right}", f"{right} = {left}")
         if equality or self.chance(0.8):
             return plain
@@ -301,7 +344,8 @@ class _Generator(Expressions):
         aggregates = [self._aggregate(source, kind) for kind in kinds or (Kind.INTEGER, self.one_of(*Kind))]
         grouped = scope.having([*keys, *aggregates])
         items, fields = self._items(grouped, kinds, grouped.fields)
-        group_by = f" GROUP BY {_names(keys)}" if keys else ""
+        form = self.one_of(*("{}",) * 9, "ROLLUP ({})", "CUBE ({})", "GROUPING SETS ({}, (), ())")
+        group_by = f" GROUP BY {form.format(_names(keys))}" if keys else ""
         having = optional(" HAVING ", self.condition(grouped, 1)) if self.chance(0.4) else ""
         return Query(self._select(source, items, sql(where, group_by, having)), fields)
 
@@ -322,7 +366,7 @@ class _Generator(Expressions):
         elif kind == Kind.NUMERIC:
             calls += [f"sum({field.text}){only}", f"round(avg({field.text}){only}, 2)"]
         elif kind == Kind.TEXT:
-            calls.append(f"string_agg({field.text}, ',' ORDER BY {field.text}){only}")
+            calls.append(f"string_agg({self.one_of('', 'DISTINCT ')}{field.text}, ',' ORDER BY {field.text}){only}")
         return Field(self.rng.choice(calls), kind, field.span, computed=True)
 
     def _window(self, source: Source) -> Field:
@@ -413,8 +457,8 @@ class _Generator(Expressions):
         condition = self.weighted(
             (4, lambda: over("EXISTS")),
             (3, lambda: over("NOT EXISTS")),
-            (3, lambda: over(f"{field.text} IN", field)),
-            (2, lambda: over(f"{field.text} NOT IN", field)),
+            (3, lambda: over(f"{self.operand(field)} IN", field)),
+            (2, lambda: over(f"{self.operand(field)} NOT IN", field)),
             (1, lambda: over(f"({field.text}, {other.text}) {self.one_of('IN', 'NOT IN')}", field, other)),
             (1, lambda: over(f"{field.text} {operator} ANY", field)),
             (1.5, lambda: over(f"{field.text} {operator} ALL", field)),

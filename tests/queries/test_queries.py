@@ -33,10 +33,12 @@ class GeneratorTest(unittest.TestCase):
         self.assertNotEqual(generate(3, 7), generate(4, 7))
 
     def test_a_quick_run_has_every_construct(self):
-        text = "\n".join(render(generate(seed, case).tree, "x").text for seed in (1, 2) for case in range(1, 151))
+        cases = [render(generate(seed, case).tree, "x") for seed in (1, 2) for case in range(1, 151)]
+        text = "\n".join(text for it in cases for text in (*it.setup, it.text))
         constructs = (
             "LEFT JOIN|RIGHT JOIN|FULL JOIN|CROSS JOIN|LATERAL|WITH RECURSIVE|UNION|INTERSECT|EXCEPT|HAVING|"
-            "DISTINCT ON| OVER |NOT EXISTS|NOT IN (SELECT|ALL (SELECT|ARRAY(|VALUES|unnest|OFFSET|$1|UPDATE| USING "
+            "DISTINCT ON| OVER |NOT EXISTS|NOT IN (SELECT|ALL (SELECT|ARRAY(|VALUES|unnest|OFFSET|$1|UPDATE| USING |"
+            "GROUPING SETS|::date|::float8|WITH w AS|CREATE VIEW|BEGIN ATOMIC|RENAME"
         )
         self.assertEqual([it for it in constructs.split("|") if it not in text], [])
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Union
 
-Part = Union[str, "Sql", "TableName", "Parameter", "Ordered"]
+Part = Union[str, "Sql", "TableName", "Parameter", "Ordered", "Setup"]
 
 
 @dataclass(frozen=True)
@@ -27,6 +27,11 @@ class Parameter:
 @dataclass(frozen=True)
 class Ordered:
     """Marks the ORDER BY that puts the statement's result into a total order."""
+
+
+@dataclass(frozen=True)
+class Setup:
+    """Marks the end of a statement that runs first, in a block that is rolled back. It has no parameters."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +57,7 @@ class Rendered:
     text: str = ""
     parameters: list[Parameter] = field(default_factory=list)
     ordered: bool = False
+    setup: list[str] = field(default_factory=list)
 
 
 def render(tree: Part, variant: str) -> Rendered:
@@ -67,10 +73,12 @@ def render(tree: Part, variant: str) -> Rendered:
         if isinstance(part, Parameter):
             rendered.parameters.append(part)
             return f"${len(rendered.parameters)}"
+        if isinstance(part, Setup):
+            return "\0"
         rendered.ordered = True
         return ""
 
-    rendered.text = visit(tree)
+    *rendered.setup, rendered.text = visit(tree).split("\0")
     return rendered
 
 
@@ -85,9 +93,14 @@ def _simplifications(tree: Part) -> Iterator[Part]:
 
 def shrink(tree: Part, fails: Callable[[Part], bool], attempts: int) -> Part:
     """Returns the simplest tree that still fails, among those found with `attempts` calls of `fails`."""
-    tried = {render(tree, "").text}
+
+    def whole_text(candidate: Part) -> str:
+        rendered = render(candidate, "")
+        return ";".join([*rendered.setup, rendered.text])
+
+    tried = {whole_text(tree)}
     while True:
-        candidates = {render(it, "").text: it for it in _simplifications(tree)}
+        candidates = {whole_text(it): it for it in _simplifications(tree)}
         for text in sorted(candidates.keys() - tried, key=lambda text: (len(text), text)):
             if len(tried) > attempts:
                 return tree

@@ -54,11 +54,6 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         "SQL reaches tables through traits that it owns, and knows neither network nor consensus",
     ),
     (
-        "quorate-query",
-        &["quorate-budget", "quorate-sql"],
-        "joins and their kin are run over the plans and expressions of SQL, and read through its sessions",
-    ),
-    (
         "quorate-gateway",
         &["quorate-budget", "quorate-password", "quorate-sql", "quorate-tls"],
         "the gateway decodes, calls a session, and encodes; it decides nothing",
@@ -118,7 +113,6 @@ const EDGES: &[(&str, &[&str], &str)] = &[
             "quorate-raft",
             "quorate-txn",
             "quorate-sql",
-            "quorate-query",
             "quorate-gateway",
             "quorate-management",
             "quorate-backup",
@@ -136,16 +130,11 @@ const EDGES: &[(&str, &[&str], &str)] = &[
 
 /// Libraries that must not be reachable from a crate, directly or not.
 const FORBIDDEN: &[(&str, &[&str], &str)] = &[
-    ("quorate-sql", &["tonic", "openraft", "rocksdb"], "SQL knows neither network nor consensus nor disk"),
+    ("quorate-sql", &["tonic", "openraft", "rocksdb"], "SQL knows neither network nor consensus nor the store"),
     (
         "quorate-txn",
         &["openraft", "tonic", "sqlparser"],
         "transactions are proved in simulation, which has none of these",
-    ),
-    (
-        "quorate-query",
-        &["tonic", "openraft", "rocksdb"],
-        "queries know neither network nor consensus nor disk but their own",
     ),
     ("quorate-raft", &["sqlparser"], "commands are bytes to the replication"),
     ("quorate-admin", &["rocksdb", "openraft", "sqlparser"], "the operators' tool builds in seconds"),

@@ -8,7 +8,6 @@ use quorate_gateway::{Config, Databases, Farewell, Gateway};
 use quorate_shell::source::Source;
 use quorate_shell::{Args, EXIT_CONNECTION, EXIT_FATAL, EXIT_OK, EXIT_SCRIPT, run_with};
 use quorate_sql::error::Error;
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::storage::Database;
 use tokio::net::TcpListener;
@@ -38,7 +37,7 @@ async fn server() -> Server {
     let gateway = Arc::new(Gateway::new(
         Config::default(),
         Arc::new(OneDatabase(Arc::new(MemoryDatabase::new()))),
-        Arc::new(NoEngine),
+        Arc::default(),
     ));
     let shutdown = CancellationToken::new();
     tokio::spawn(gateway.clone().serve(listener, shutdown.clone()));

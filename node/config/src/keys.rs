@@ -307,9 +307,8 @@ pub const KEYS: &[Key] = &[
                limit plus 256MiB. The block cache of all elements is an eighth of the first 512 MiB and a third of\n\
                the rest. A further quarter of that size caches rows read by key. Each element has write buffers of\n\
                1/32 of the limit (8 to 64 MiB), or three times that while its disk lags. A join, aggregation or\n\
-               sort has working memory of 1/32 of the limit, and at least 16 MiB. Larger ones share a sixth of the\n\
-               limit. Beyond that they spill to scratch/queries in the data directory, or fail with SQLSTATE 53200\n\
-               if they cannot spill.",
+               sort has working memory of 1/32 of the limit, and at least 16 MiB. Larger hash tables share a sixth\n\
+               of the limit. Beyond that they spill to scratch/queries in the data directory.",
         set: |draft, value| value.bytes().map(|bytes| draft.memory_limit = Some(bytes)),
     },
     Key {

@@ -89,10 +89,10 @@ impl KnownDatabases {
         self.state.write().surroundings = Some(surroundings);
     }
 
-    /// Sets the gateway whose sessions use the databases, and its batch executor. Called once.
-    pub fn serve(&self, gateway: &Arc<Gateway>, engine: Arc<quorate_query::Engine>) {
+    /// Sets the gateway whose sessions use the databases, and their scratch space. Called once.
+    pub fn serve(&self, gateway: &Arc<Gateway>, scratch: Arc<quorate_sql::scratch::Scratch>) {
         let first =
-            self.gateway.set(Arc::downgrade(gateway)).is_ok() && self.state.read().shared.engine.set(engine).is_ok();
+            self.gateway.set(Arc::downgrade(gateway)).is_ok() && self.state.read().shared.scratch.set(scratch).is_ok();
         assert!(first, "databases are served by one gateway");
     }
 

@@ -21,9 +21,9 @@ const SINGLE_HOST_INSTANCES: usize = 3;
 const CACHE_SHARE: u64 = 8;
 /// The block cache's fraction of the remainder.
 const CACHE_SHARE_ABOVE: u64 = 3;
-/// The fraction that joins, aggregations and sorts of all queries take together.
+/// The fraction that the hash tables of all queries may take together beyond their work memory.
 const QUERY_SHARE: u64 = 6;
-/// The fraction that one operator of the row executor may hold, and its least size.
+/// The fraction that one operator may hold, and its least size.
 const WORK_MEMORY_SHARE: u64 = 32;
 const WORK_MEMORY_MIN: u64 = 16 << 20;
 /// The fraction that the write buffers of each element take, and their least and greatest size.
@@ -78,12 +78,12 @@ impl MemoryLimit {
         addressable((self.bytes / WRITE_BUFFER_SHARE).clamp(WRITE_BUFFER.0, WRITE_BUFFER.1))
     }
 
-    /// Bytes that one operator of the row executor may hold before its query restarts on the batch executor.
+    /// Bytes that one operator may hold before it spills.
     pub fn work_memory(&self) -> usize {
         addressable((self.bytes / WORK_MEMORY_SHARE).max(WORK_MEMORY_MIN))
     }
 
-    /// Bytes that joins, aggregations and sorts share.
+    /// Bytes that hash tables share beyond their work memory.
     pub fn queries(&self) -> usize {
         addressable(self.bytes / QUERY_SHARE)
     }

@@ -26,7 +26,7 @@ pub(super) struct Observed {
     pub gateway: Arc<Gateway>,
     pub directory: Arc<DataDirectory>,
     pub credentials: Option<Arc<Credentials>>,
-    pub queries: Arc<quorate_query::Engine>,
+    pub scratch: Arc<quorate_sql::scratch::Scratch>,
     /// These two say whether it belongs to a grid while nothing runs.
     pub founding: Arc<Founding>,
     pub was_member: bool,
@@ -134,7 +134,7 @@ impl Observed {
         self.of_grid(&mut text);
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
-        text.gauge(metrics::SPILLED, Some(self.queries.spilled()));
+        text.gauge(metrics::SPILLED, Some(self.scratch.spilled()));
         let (samples, sampling_time) = quorate_data::sampling_totals();
         text.counter(metrics::TABLE_SAMPLES, samples);
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);

@@ -270,14 +270,12 @@ impl Instance {
             work_memory: self.memory.work_memory(),
             ..quorate_gateway::Config::default()
         };
-        let queries = quorate_query::Options { memory: self.memory.queries(), spill: Some(self.directory.spill()) };
-        let engine = Arc::new(quorate_query::Engine::new(&queries).context("prepare for queries")?);
-        spill::update_limit(&self.disk, &engine);
+        let scratch = spill::open(self.directory.spill(), self.memory.queries(), &self.disk)?;
         self.tasks.spawn(
-            self.stop.now.clone().run_until_cancelled_owned(spill::keep_updating(self.disk.clone(), engine.clone())),
+            self.stop.now.clone().run_until_cancelled_owned(spill::keep_updating(self.disk.clone(), scratch.clone())),
         );
-        let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), engine.clone()));
-        self.databases.serve(&gateway, engine.clone());
+        let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), scratch.clone()));
+        self.databases.serve(&gateway, scratch.clone());
         let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
         let doors = self.stop.now.child_token();
         self.tasks.spawn(gateway.clone().serve(sql_listener, doors.clone()));
@@ -299,7 +297,7 @@ impl Instance {
         let observed = metrics::Observed {
             running: self.running.subscribe(),
             gateway: gateway.clone(),
-            queries: engine,
+            scratch,
             directory: self.directory.clone(),
             credentials: self.credentials.clone(),
             founding: founding.clone(),

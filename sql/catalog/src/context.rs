@@ -259,8 +259,4 @@ pub trait EvalContext: Send + Sync {
         let _ = oid;
         None
     }
-    /// The bytes that one operator of the row executor may hold; 0 if unknown.
-    fn work_memory(&self) -> usize {
-        0
-    }
 }

@@ -91,6 +91,7 @@ struct Values {
     read_only_default: bool,
     read_only: Option<bool>,
     partial_results: bool,
+    work_memory: Option<usize>,
     create_epoch_at_commit: bool,
     durable_commit: bool,
     /// `session_authorization`, once it has been set.
@@ -172,6 +173,11 @@ impl View {
     /// `partial_results`.
     pub fn partial_results(&self) -> bool {
         self.0.partial_results
+    }
+
+    /// `quorate.work_memory` in bytes, if it is not 0.
+    pub fn work_memory(&self) -> Option<usize> {
+        self.0.work_memory
     }
 
     /// `lock_timeout`, if it is not 0.
@@ -665,6 +671,9 @@ impl Values {
             "create_epoch_at_commit" => self.create_epoch_at_commit = text == "on",
             "durable_commit" => self.durable_commit = text == "on",
             "partial_results" => self.partial_results = text == "on",
+            "quorate.work_memory" => {
+                self.work_memory = text.parse::<usize>().ok().filter(|kb| *kb > 0).map(|kb| kb << 10)
+            }
             "session_authorization" => {
                 self.authorization = Some(text.to_owned()).filter(|user| !user.is_empty());
                 self.texts.remove("role");

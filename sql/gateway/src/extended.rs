@@ -259,10 +259,9 @@ impl Conversation {
         if self.session.status() == TransactionStatus::Failed {
             return Ok(());
         }
-        let mut held = 0;
         for portal in self.portals.named.values_mut().chain(&mut self.portals.unnamed) {
             let PortalState::Rows(rows) = &mut portal.state else { continue };
-            let read = self.io.drive(rows.read_rest(&mut self.session, &mut held)).await;
+            let read = self.io.drive(rows.read_rest(&mut self.session)).await;
             if let Err(error) = read {
                 // What it would still give has a gap.
                 portal.state = PortalState::Spent;

@@ -26,8 +26,8 @@ use futures::future::BoxFuture;
 use quorate_sql::catalog::Roles;
 use quorate_sql::context::Endpoints;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::exec::relational::Engine;
 use quorate_sql::format::Charset;
+use quorate_sql::scratch::Scratch;
 use quorate_sql::session::{Environment, Session, Timer};
 use quorate_sql::storage::Database;
 use quorate_tls::Credentials;
@@ -162,7 +162,7 @@ pub struct Gateway {
     config: Config,
     databases: Arc<dyn Databases>,
     /// Runs the queries over several relations of all sessions.
-    engine: Arc<dyn Engine>,
+    scratch: Arc<Scratch>,
     registry: Arc<Registry>,
     timer: Arc<dyn Timer>,
     failures: Failures,
@@ -171,10 +171,10 @@ pub struct Gateway {
 
 impl Gateway {
     /// A gateway without connections yet.
-    pub fn new(config: Config, databases: Arc<dyn Databases>, engine: Arc<dyn Engine>) -> Gateway {
+    pub fn new(config: Config, databases: Arc<dyn Databases>, scratch: Arc<Scratch>) -> Gateway {
         let (registry, failures) = Default::default();
         let metrics = Arc::new(Metrics::new(config.slow_statement));
-        Gateway { config, databases, engine, registry, timer: Arc::new(TokioTimer), failures, metrics }
+        Gateway { config, databases, scratch, registry, timer: Arc::new(TokioTimer), failures, metrics }
     }
 
     /// What it has counted.
@@ -433,7 +433,7 @@ impl Gateway {
             process_id: ticket.process_id,
             startup_parameters: parameters.settings,
             work_memory: self.config.work_memory,
-            engine: self.engine.clone(),
+            scratch: self.scratch.clone(),
         };
         let mut session = Session::new(database, parameters.user, parameters.database, environment)?;
         proved.into_iter().for_each(|oid| session.authenticated_as(oid));

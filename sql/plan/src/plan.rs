@@ -80,7 +80,6 @@ mod stages;
 mod system_columns;
 mod table_functions;
 mod text_results;
-mod tree;
 mod untyped;
 mod user_types;
 mod volatile;
@@ -95,7 +94,7 @@ use choice::UsedStatistics;
 use effects::Effects;
 use expression::Expr;
 use merge::MergePlan;
-use optimizer::{Executor, Optimizer};
+use optimizer::Optimizer;
 use routine_call::RoutineCall;
 use select::SelectPlan;
 use variables::{NestedPlan, RoutineScope};
@@ -150,9 +149,8 @@ pub struct Plan {
     pub shared_storage: Option<Vec<u32>>,
     /// The privileges that it takes.
     pub needs: Vec<needs::Need>,
-    /// The statistics and the setting that the optimizer chose it with.
+    /// The statistics that the optimizer chose it with.
     statistics: Vec<UsedStatistics>,
-    executor: Option<Executor>,
 }
 
 /// What a plan does.
@@ -302,7 +300,7 @@ impl Plan {
         }
         let mut optimizer = Optimizer::new(&mut binder);
         optimizer.statement(table_query.as_mut().unwrap_or(&mut body))?;
-        let (executor, scanned_partitions) = (optimizer.executor, optimizer.scanned_partitions);
+        let scanned_partitions = optimizer.scanned_partitions;
         let table_query = create_as::finish(&mut binder, statement, table_query);
         let columns = call.as_ref().map_or_else(|| body.columns(), |(call, _)| call_columns(call));
         let nested = scope.map(|scope| binder.nested_plan(&body, scope).map(Box::new)).transpose()?;
@@ -328,7 +326,6 @@ impl Plan {
             shows_catalog: binder.shows_catalog,
             needs: std::mem::take(&mut binder.needs),
             statistics: std::mem::take(&mut binder.used_statistics),
-            executor,
         })
     }
 
@@ -350,13 +347,12 @@ impl Plan {
         self.names.fit_session(path) && (self.stamp == catalog.stamp() || (!self.uses_catalog() && is_unchanged()))
     }
 
-    /// Whether the optimizer would still choose it: its statistics have not changed materially, nor has the executor.
+    /// Whether the optimizer would still choose it: its statistics have not changed materially.
     /// A plan that applies policies also needs `row_security` to be on, and one with patterns the same syntax.
     pub fn is_current(&self, context: &dyn EvalContext) -> bool {
         self.names.policies.is_allowed(context)
             && self.names.has_rust_regex.is_none_or(|is_rust| is_rust == regex_syntax::is_rust(context))
             && self.names.has_corrected_substr.is_none_or(|was| was == Correction::SubstrPositions.is_active())
-            && self.executor.is_none_or(|executor| executor == Executor::of(context))
             && self.statistics.iter().all(|UsedStatistics { table, statistics }| {
                 context.table_statistics(table).map(|now| now.generation) == statistics.as_ref().map(|it| it.generation)
             })

@@ -1,59 +1,65 @@
-//! Rows that a change has to know all of before it makes the first, lest its query see what it causes.
+//! Spools the input of a DML statement before its first write, so that the statement cannot read its own changes (the
+//! Halloween problem).
 //!
-//! They are kept in parts of `work_memory`, each packed into a fraction of that. What bounds them is the session's share of the instance's memory (53200).
+//! The rows are kept in parts of one work memory, which are locked and changed one at a time. All parts but the last
+//! are on disk.
 
 use super::Run;
+use super::spill::Spool;
 use crate::error::Error;
 use crate::value::{Row, row_memory};
 
-/// While they come.
 #[derive(Default)]
 pub(super) struct Collected {
     parts: Vec<Part>,
     rows: Vec<Row>,
-    /// Bytes of `rows`.
+    /// The memory of `rows`.
     held: usize,
 }
 
-/// Some of them.
-pub(super) struct Part(Box<[u8]>);
-
-fn damaged(error: postcard::Error) -> Error {
-    Error::internal(format!("rows that were collected: {error}"))
+pub(super) enum Part {
+    Memory(Vec<Row>),
+    Disk(Box<Spool>),
 }
 
 impl Collected {
     pub(super) fn push(&mut self, row: Row, run: &Run) -> Result<(), Error> {
         self.held += size_of::<Row>() + row_memory(&row);
         self.rows.push(row);
-        if self.held > run.work_memory { self.pack() } else { Ok(()) }
+        if self.held > run.spill_threshold() {
+            let mut spool = Spool::on_disk(run.spool_space());
+            spool.extend(std::mem::take(&mut self.rows))?;
+            self.parts.push(Part::Disk(Box::new(spool.seal()?)));
+            self.held = 0;
+        }
+        Ok(())
     }
 
-    /// All, in the order in which they came.
+    /// All rows, in their order.
     pub(super) fn into_parts(mut self) -> Result<Vec<Part>, Error> {
         if !self.rows.is_empty() {
-            self.pack()?;
+            self.parts.push(Part::Memory(self.rows));
         }
         Ok(self.parts)
     }
 
-    /// For reading them in order. The last rows are not packed.
+    /// For reading the rows once, in their order.
     pub(super) fn into_batches(self) -> Batches {
         Batches { parts: self.parts.into_iter(), last: Some(self.rows) }
-    }
-
-    fn pack(&mut self) -> Result<(), Error> {
-        // Rows may share one large value, which is packed for each.
-        quorate_budget::admit(2 * std::mem::take(&mut self.held))?;
-        let packed = postcard::to_allocvec(&std::mem::take(&mut self.rows)).map_err(damaged)?;
-        self.parts.push(Part(packed.into()));
-        Ok(())
     }
 }
 
 impl Part {
     pub(super) fn rows(&self) -> Result<Vec<Row>, Error> {
-        postcard::from_bytes(&self.0).map_err(damaged)
+        let spool = match self {
+            Part::Memory(rows) => return Ok(rows.clone()),
+            Part::Disk(spool) => spool,
+        };
+        let mut rows = Vec::with_capacity(spool.len());
+        while rows.len() < spool.len() {
+            rows.extend(spool.read(rows.len())?.into_owned());
+        }
+        Ok(rows)
     }
 }
 

@@ -11,8 +11,8 @@ use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 use super::Build;
 use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
-use super::relational::Engine;
 use super::routines::{Nesting, RoutineState, TopLevel};
+use super::spill::{Spool, SpoolSpace};
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
@@ -28,6 +28,7 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::plan::binder::Binder;
+use crate::scratch::Scratch;
 use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, Settings, View, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
@@ -68,9 +69,10 @@ pub(crate) struct Remembered {
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     pub cursor_rows: CursorRows,
     pub routines: RoutineState,
-    pub engine: Arc<dyn Engine>,
+    pub scratch: Arc<Scratch>,
     /// Bytes that each stage of a statement may hold.
     pub work_memory: usize,
+    cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
     /// False while the following fields are empty, so that most transactions need not lock them.
     has_transaction_state: AtomicBool,
@@ -81,7 +83,7 @@ pub(crate) struct Remembered {
 }
 
 impl Remembered {
-    pub(crate) fn new(coordination: Coordination, engine: Arc<dyn Engine>, work_memory: usize) -> Remembered {
+    pub(crate) fn new(coordination: Coordination, scratch: Arc<Scratch>, work_memory: usize) -> Remembered {
         let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
         Remembered {
             numbers,
@@ -89,14 +91,20 @@ impl Remembered {
             temporary,
             cursor_rows,
             routines: RoutineState::default(),
-            engine,
+            scratch,
             work_memory,
+            cursor_space: OnceLock::new(),
             has_temporary: AtomicBool::new(false),
             has_transaction_state: AtomicBool::new(false),
             row_identifiers: Mutex::default(),
             deferred,
             new_labels,
         }
+    }
+
+    /// A spool for the unread rows of a cursor or portal. All of the session share one work memory.
+    pub(crate) fn cursor_spool(&self) -> Spool {
+        Spool::new(self.cursor_space.get_or_init(|| SpoolSpace::new(self.scratch.clone(), self.work_memory)))
     }
 
     /// Whether the session has tried to create a temporary object, so that all its transactions are wrapped.
@@ -215,15 +223,7 @@ impl EvalContext for StatementContext {
     }
 
     fn setting(&self, name: &str) -> Option<String> {
-        // A synchronous call cannot wait for the query engine, and the instance's own sessions have none.
-        if self.nesting.has_no_tables && name == "quorate.executor" {
-            return Some("rows".to_owned());
-        }
         self.top_level.settings.changed_view().as_ref().unwrap_or(&self.settings).get(name)
-    }
-
-    fn work_memory(&self) -> usize {
-        self.remembered.work_memory
     }
 
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {

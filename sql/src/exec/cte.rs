@@ -1,7 +1,7 @@
 //! Runs [materialized CTEs](crate::plan::cte).
 //!
 //! Each reference has a position in the CTE's spool. The one that reaches the end pulls the next batch from the query,
-//! so a CTE runs only as far as it is read. Its rows and its error outlast a restart of the queries that read it.
+//! so a CTE runs only as far as it is read.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::lock::Mutex;
 
-use super::spool::{Spool, SpoolSpace};
+use super::spill::{Spool, SpoolSpace};
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
@@ -45,7 +45,7 @@ pub(super) struct CteRequest {
 }
 
 fn unstarted(ctes: &[Cte], space: &Arc<SpoolSpace>) -> Vec<Mutex<CteRun>> {
-    let run = |_| Mutex::new(CteRun { spool: Spool::new(space.clone()), progress: Progress::Unstarted });
+    let run = |_| Mutex::new(CteRun { spool: Spool::new(space), progress: Progress::Unstarted });
     ctes.iter().map(run).collect()
 }
 
@@ -68,29 +68,25 @@ impl CteRun {
             let Some(rows) = stream.pull(&cte.plan, frame, reader, request.demand).await? else {
                 return Ok(Progress::Done);
             };
-            rows.into_iter().try_for_each(|row| self.spool.push(row))?;
+            self.spool.extend(rows)?;
             Ok(if stream.is_done() { Progress::Done } else { Progress::Suspended(stream) })
         };
         self.progress = pulled.await.unwrap_or_else(Progress::Failed);
     }
 }
 
-/// The runs of a statement's CTEs, and the space of all its spools.
+/// The runs of a statement's CTEs.
 pub(super) struct StatementCtes {
-    space: Arc<SpoolSpace>,
     runs: Vec<Mutex<CteRun>>,
 }
 
 impl Run {
     fn statement_ctes(&self) -> &StatementCtes {
-        self.materialized.ctes.get_or_init(|| {
-            let space = SpoolSpace::new(self.engine.clone(), self.work_memory);
-            StatementCtes { runs: unstarted(&self.plan.ctes, &space), space }
-        })
+        self.materialized.ctes.get_or_init(|| StatementCtes { runs: unstarted(&self.plan.ctes, self.spool_space()) })
     }
 }
 
-/// Serves [`Reader::advance_cte`]. The query has a frame of its own, because it restarts independently of its readers.
+/// Serves [`Reader::advance_cte`]. The query is uncorrelated, so it has a frame of its own.
 pub(super) async fn advance(
     index: usize,
     request: CteRequest,
@@ -138,7 +134,7 @@ impl LocalCtes<'_> {
 
 impl WithState {
     pub(super) fn new(plan: &With, input: SelectStream, run: &Run) -> WithState {
-        WithState { runs: unstarted(&plan.ctes, &run.statement_ctes().space), input }
+        WithState { runs: unstarted(&plan.ctes, run.spool_space()), input }
     }
 
     pub(super) async fn next(

@@ -4,13 +4,9 @@ use std::ops::Deref;
 
 use super::Run;
 use super::cte::LocalCtes;
+use super::spill::Spool;
 use crate::error::Error;
 use crate::plan::expression::{Scope, Slot};
-use crate::plan::operator::SMALL_WORK_MEMORY;
-
-/// An operator that cannot spill may exceed the work memory by this many times its part above the default, because
-/// restarting the whole query costs more than spilling one sort.
-const HASH_MEMORY_FACTOR: usize = 2;
 
 /// A statement's execution, with the arguments that the operators around a plan have bound for it.
 #[derive(Clone, Copy)]
@@ -20,10 +16,23 @@ pub struct Frame<'a> {
     pub arguments: &'a [Slot],
     /// The local CTEs of the innermost query around the plan that has any.
     pub(super) ctes: Option<&'a LocalCtes<'a>>,
-    /// If memory runs out, the query starts again on the batch executor, which can spill.
-    pub(super) can_restart: bool,
-    /// The bytes that a sort or a grouping may hold before it restarts. It hides [`Run::work_memory`].
-    pub(super) work_memory: usize,
+    /// The innermost work table.
+    work_table: Option<&'a WorkTable<'a>>,
+    /// False where the input is small and the order in which groups are returned matters.
+    pub(super) may_spill: bool,
+}
+
+/// The rows that an operator gives to the plan which it runs repeatedly, while it pulls that plan.
+pub(super) struct WorkTable<'a> {
+    pub number: usize,
+    pub rows: &'a Spool,
+    pub around: Frame<'a>,
+}
+
+impl WorkTable<'_> {
+    pub(super) fn frame(&self) -> Frame<'_> {
+        Frame { work_table: Some(self), ..self.around }
+    }
 }
 
 impl Deref for Frame<'_> {
@@ -37,7 +46,7 @@ impl Deref for Frame<'_> {
 impl<'a> Frame<'a> {
     /// For a plan that is not correlated.
     pub fn new(run: &'a Run) -> Frame<'a> {
-        Frame { run, arguments: &[], ctes: None, can_restart: false, work_memory: run.work_memory }
+        Frame { run, arguments: &[], ctes: None, work_table: None, may_spill: true }
     }
 
     /// The scope of the plan's expressions.
@@ -52,11 +61,6 @@ impl<'a> Frame<'a> {
         Frame { arguments, ..*self }
     }
 
-    /// For a stage whose input must not be read again. Only the session's memory limit applies.
-    pub(super) fn without_restart(&self) -> Frame<'a> {
-        Frame { can_restart: false, work_memory: usize::MAX >> 8, ..*self }
-    }
-
     /// Its arguments with further ones.
     pub(super) fn bind(&self, more: impl IntoIterator<Item = (usize, Slot)>) -> Vec<Slot> {
         let mut arguments = self.arguments.to_vec();
@@ -69,10 +73,9 @@ impl<'a> Frame<'a> {
         arguments
     }
 
-    /// For an operator that holds `bytes` and cannot spill. Where a restart is no longer possible, only the session's
-    /// memory limit applies.
-    pub(super) fn admit(&self, bytes: usize) -> Result<(), Error> {
-        let allowance = HASH_MEMORY_FACTOR * self.run.work_memory.saturating_sub(SMALL_WORK_MEMORY);
-        if self.can_restart { self.check_memory(bytes.saturating_sub(allowance)) } else { Ok(quorate_budget::check()?) }
+    pub(super) fn work_rows(&self, number: usize) -> Result<&'a Spool, Error> {
+        let mut tables = std::iter::successors(self.work_table, |table| table.around.work_table);
+        let table = tables.find(|table| table.number == number);
+        table.map(|table| table.rows).ok_or_else(|| Error::internal("a work table is not bound"))
     }
 }

@@ -1,16 +1,19 @@
-//! The row executor's operators ([`crate::plan::operator`]).
+//! The executor's operators ([`crate::plan::operator`]).
 //!
 //! As with [`SelectStream`], an operator's state is kept apart from its plan, and both are pulled a batch at a time. A
 //! batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return more, but
 //! reads no further ahead than that where reading has side effects.
 
 mod correlated;
+mod disk_table;
 mod expand;
 mod hash_join;
 mod materialize;
+mod members;
 mod nested_loop;
 mod partitions;
 mod row_table;
+mod set_operation;
 mod sets;
 mod shared;
 mod sorted;
@@ -24,21 +27,15 @@ pub(super) use subplans::evaluate_for_row;
 
 use super::cte::WithState;
 use super::reader::Reader;
-use super::relational::RowSource;
-use super::{BATCH_ROWS, Frame, SelectStream, memory, window};
-use crate::error::{Error, SqlState};
-use crate::plan::operator::{Fallback, Operator, Window};
+use super::window::WindowState;
+use super::{BATCH_BYTES, BATCH_ROWS, Frame, SelectStream};
+use crate::error::Error;
+use crate::plan::operator::Operator;
 use crate::plan::select::SelectPlan;
 use crate::value::Row;
 
 /// The next rows of an operator; `None` at the end.
 type Pulled = Result<Option<Vec<Row>>, Error>;
-
-/// A batch ends with the row that makes it this large.
-const BATCH_BYTES: usize = 4 << 20;
-
-/// A [`Fallback`] can still restart until it has produced this much.
-const HELD_BACK_BYTES: usize = 1 << 20;
 
 #[allow(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 pub(super) enum OperatorState {
@@ -50,17 +47,15 @@ pub(super) enum OperatorState {
     With(WithState),
     Append(sets::Append),
     Partitions(partitions::State),
-    SetOperation(sets::SetOperation),
+    SetOperation(set_operation::State),
     Recursive(sets::Recursive),
     /// The number of rows returned so far.
     WorkTable(usize),
     Expand(expand::State),
-    /// `None` until the input has been read.
-    Window(Option<std::vec::IntoIter<Row>>),
+    Window(WindowState),
     Unique(sorted::Unique),
     Segments(sorted::Segments),
     LimitWithTies(sorted::LimitWithTies),
-    Fallback(Attempt),
 }
 
 impl OperatorState {
@@ -69,24 +64,21 @@ impl OperatorState {
         let start = |input: &SelectPlan| SelectStream::start(input, frame, hint);
         Ok(match operator {
             Operator::NestedLoop(join) => OperatorState::NestedLoop(nested_loop::State::new(start(&join.outer)?, hint)),
-            Operator::HashJoin(join) => OperatorState::HashJoin(hash_join::State::new(start(&join.outer)?)),
+            Operator::HashJoin(join) => OperatorState::HashJoin(hash_join::State::new(start(&join.outer)?, hint)),
             Operator::Subplans(plan) => OperatorState::Subplans(subplans::State::new(start(&plan.input)?, hint)),
             Operator::Materialize(_) => OperatorState::Materialize(materialize::State::Unstarted(hint)),
             Operator::Shared(_) => OperatorState::Shared(shared::State::Unstarted),
             Operator::With(plan) => OperatorState::With(WithState::new(plan, start(&plan.input)?, frame)),
             Operator::Append(_) => OperatorState::Append(sets::Append::new(hint)),
             Operator::Partitions(scan) => OperatorState::Partitions(partitions::State::new(scan, frame, hint)),
-            Operator::SetOperation(plan) => OperatorState::SetOperation(sets::SetOperation::new(start(&plan.left)?)),
-            Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?)),
+            Operator::SetOperation(plan) => OperatorState::SetOperation(set_operation::State::new(start(&plan.left)?)),
+            Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?, frame)),
             Operator::WorkTable(_) => OperatorState::WorkTable(0),
             Operator::Expand(plan) => OperatorState::Expand(expand::State::new(start(&plan.input)?)),
-            Operator::Window(_) => OperatorState::Window(None),
+            Operator::Window(_) => OperatorState::Window(WindowState::default()),
             Operator::Unique(plan) => OperatorState::Unique(sorted::Unique::new(start(&plan.input)?)),
             Operator::Segments(plan) => OperatorState::Segments(sorted::Segments::new(plan, frame, hint)?),
             Operator::LimitWithTies(plan) => OperatorState::LimitWithTies(sorted::LimitWithTies::new(plan, frame)?),
-            Operator::Fallback(plan) => {
-                OperatorState::Fallback(Attempt::Rows { stream: start(&plan.rows)?, can_restart: true })
-            }
         })
     }
 
@@ -126,11 +118,10 @@ impl OperatorState {
             (State::Expand(state), Plan::Expand(plan)) => {
                 state.next(plan, frame, reader, demand_on(&plan.input, demand)).boxed()
             }
-            (State::Window(rows), Plan::Window(plan)) => window_rows(rows, plan, frame, reader).boxed(),
+            (State::Window(state), Plan::Window(plan)) => state.next(plan, frame, reader).boxed(),
             (State::Unique(state), Plan::Unique(plan)) => state.next(plan, frame, reader, demand).boxed(),
             (State::Segments(state), Plan::Segments(plan)) => state.next(plan, frame, reader).boxed(),
             (State::LimitWithTies(state), Plan::LimitWithTies(plan)) => state.next(plan, frame, reader).boxed(),
-            (State::Fallback(state), Plan::Fallback(plan)) => state.next(plan, frame, reader, demand).boxed(),
             _ => std::future::ready(Err(Error::internal("an operator and its state differ"))).boxed(),
         }
     }
@@ -166,86 +157,8 @@ impl Output {
     }
 }
 
-/// Reads all rows of a plan into memory.
-async fn read_all(plan: &SelectPlan, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Vec<Row>, Error> {
-    read_rest(SelectStream::start(plan, frame, None)?, plan, frame, reader).await
-}
-
-async fn read_rest(
-    mut stream: SelectStream,
-    plan: &SelectPlan,
-    frame: &Frame<'_>,
-    reader: &mut Reader<'_>,
-) -> Result<Vec<Row>, Error> {
-    let (mut rows, mut held) = (Vec::new(), 0);
-    while let Some(batch) = stream.pull(plan, frame, reader, usize::MAX).await? {
-        held += memory(&batch);
-        frame.admit(held)?;
-        rows.extend(batch);
-    }
-    Ok(rows)
-}
-
 fn work_rows(given: &mut usize, table: usize, frame: &Frame<'_>) -> Pulled {
-    let rows = frame.arguments.get(table).ok_or_else(|| Error::internal("a work table is not bound"))?.rows()?;
-    let batch: Vec<Row> = rows.iter().skip(*given).take(BATCH_ROWS).cloned().collect();
+    let batch = frame.work_rows(table)?.read(*given)?.into_owned();
     *given += batch.len();
     Ok((!batch.is_empty()).then_some(batch))
-}
-
-async fn window_rows(
-    rows: &mut Option<std::vec::IntoIter<Row>>,
-    plan: &Window,
-    frame: &Frame<'_>,
-    reader: &mut Reader<'_>,
-) -> Pulled {
-    if rows.is_none() {
-        let input = read_all(&plan.input, frame, reader).await?;
-        *rows = Some(window::compute(&plan.calls, input, &frame.scope())?.into_iter());
-    }
-    let batch: Vec<Row> = rows.iter_mut().flatten().take(BATCH_ROWS).collect();
-    Ok((!batch.is_empty()).then_some(batch))
-}
-
-/// The state of [`Fallback`].
-#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-pub(super) enum Attempt {
-    Rows { stream: SelectStream, can_restart: bool },
-    Batches(Box<dyn RowSource>),
-}
-
-impl Attempt {
-    async fn next(&mut self, plan: &Fallback, frame: &Frame<'_>, reader: &mut Reader<'_>, demand: usize) -> Pulled {
-        let (stream, can_restart) = match self {
-            Attempt::Rows { stream, can_restart } => (stream, std::mem::take(can_restart)),
-            Attempt::Batches(batches) => return batches.next(frame, reader).await,
-        };
-        let mut own = *frame;
-        own.can_restart = can_restart;
-        let mut pulled = stream.pull(&plan.rows, &own, reader, demand).await;
-        // Later branches of a UNION build their hash tables after the first rows, so those are held back for a while.
-        let mut held = 0;
-        while let Ok(Some(rows)) = &mut pulled
-            && can_restart
-            && demand == usize::MAX
-            && held < HELD_BACK_BYTES
-        {
-            match stream.pull(&plan.rows, &own, reader, demand).await {
-                Ok(Some(more)) => {
-                    held += memory(&more);
-                    rows.extend(more);
-                }
-                Ok(None) => break,
-                Err(error) => pulled = Err(error),
-            }
-        }
-        match pulled {
-            Err(error) if can_restart && error.code == SqlState::OUT_OF_MEMORY => {
-                let refused = |other: Error| if other.code == SqlState::FEATURE_NOT_SUPPORTED { error } else { other };
-                *self = Attempt::Batches(frame.engine.start(&plan.batches, frame).map_err(refused)?);
-                Ok(Some(Vec::new()))
-            }
-            pulled => pulled,
-        }
-    }
 }

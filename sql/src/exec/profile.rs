@@ -158,7 +158,8 @@ pub async fn explain_analyze(
     let actuals = |(id, PlanState { actuals, clocks: [source, whole] })| {
         (id, PlanActuals { source: source.timing, whole: whole.timing, ..actuals })
     };
-    let measurements = Measurements { plans: plans.into_iter().map(actuals).collect(), reads, rows: rows as u64, time };
+    let (plans, spilled) = (plans.into_iter().map(actuals).collect(), run.spool_space().written());
+    let measurements = Measurements { plans, reads, rows: rows as u64, spilled, time };
     let lines = explanation.rows(&run.plan, Some(&measurements), &run.context);
     run.plan.explain_result(&lines)
 }

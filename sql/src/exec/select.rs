@@ -1,30 +1,27 @@
 //! The stages of a query over the rows of its source.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::collections::HashSet;
 
 use bytes::Bytes;
 
 use super::aggregate::Groups;
+use super::blocking::{Buffered, OutputSink};
 use super::profile::{Meter, Part, Stopwatch};
 use super::pushdown::Pushed;
 use super::source::{Found, Pulled, SourceState, TableReader, deeper, lock};
-use super::{BATCH_ROWS, Frame, Reader, Run};
+use super::spill::{SortedRows, compare_rows};
+use super::{BATCH_BYTES, Frame, Reader, Run};
 use crate::error::{Error, SqlState};
 use crate::plan::access::{Access, Path};
 use crate::plan::explain::Stage;
 use crate::plan::expression::Expr;
 use crate::plan::join_filter::{Origin, origin};
 use crate::plan::pushdown::conditions;
-use crate::plan::routine_call::Calls as _;
-use crate::plan::select::{SelectPlan, SortKey, Source};
+use crate::plan::select::{Grouping, SelectPlan, Source};
 use crate::program::KeyFilter;
 use crate::storage::Transaction;
-use crate::value::{Row, Value, row_memory};
-
-/// A batch ends with the row that makes it so large.
-const BATCH_BYTES: usize = 4 << 20;
+use crate::value::{Row, row_memory};
 
 /// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
 const TOP_SLACK: usize = 2;
@@ -36,7 +33,7 @@ const SPARE_LEAST: usize = 8;
 
 /// Whether a sorted result that is held should be cut to its first rows now.
 fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Frame<'_>) -> bool {
-    rows >= wanted.saturating_mul(TOP_SLACK).max(TOP_LEAST) || (rows > wanted && held > run.work_memory)
+    rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_LEAST || held > run.work_memory)
 }
 
 /// A piece of what a query reads.
@@ -54,10 +51,8 @@ pub struct SelectStream {
     pushed: Option<Pushed>,
     /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
     is_pushdown_deferred: bool,
-    /// Rows worked out and not yet given; `None` as long as the stages stream, or have not begun to collect.
-    ready: Option<std::vec::IntoIter<Row>>,
-    /// Whether the source gives what comes out of the stages: there was too much for them, and the engine does their work.
-    moved: bool,
+    /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages stream.
+    buffered: Option<Box<Buffered>>,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,
     /// Rows that a volatile WHERE has not been evaluated for yet, with the number of its conditions that remain.
@@ -103,8 +98,7 @@ impl SelectStream {
             source: SourceState::new(plan, run, limit, pushed.as_ref())?,
             pushed,
             is_pushdown_deferred,
-            ready: None,
-            moved: false,
+            buffered: None,
             unprojected: Vec::new().into_iter(),
             unfiltered: (Vec::new(), 0),
             unlocked: Vec::new().into_iter(),
@@ -144,15 +138,7 @@ impl SelectStream {
         let storage = &mut storage.metered(self.meter.as_ref().filter(|_| matches!(plan.source, Source::Table(_))));
         while !self.done {
             let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
-            let mut batch = if self.moved {
-                match Box::pin(self.source.next(&plan.source, run, storage, usize::MAX)).await? {
-                    Some(rows) => {
-                        [Stage::Group, Stage::Distinct].into_iter().for_each(|stage| self.count(stage, rows.len()));
-                        rows
-                    }
-                    None => break,
-                }
-            } else if plan.streams() || self.sorts_before_locking(plan) {
+            let mut batch = if plan.streams() || self.sorts_before_locking(plan) {
                 if self.unprojected.len() == 0 {
                     let Some(mut rows) = self.filtered(plan, run, storage, demand).await? else { break };
                     // Functions may lock or notify: none is called for a row that LIMIT leaves out.
@@ -161,25 +147,14 @@ impl SelectStream {
                 } else if demand == usize::MAX {
                     crate::cancel::yield_now().await;
                 }
-                let mut rows = project_some(plan, run, &mut self.unprojected, demand)?;
-                if !plan.hidden.is_empty() {
-                    rows.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
-                }
-                rows
+                project_some(plan, run, &mut self.unprojected, demand)?
             } else {
-                if self.ready.is_none() {
-                    let Some(rows) = Box::pin(self.collect(plan, run, storage)).await? else {
-                        self.move_over(plan, run)?;
-                        continue;
-                    };
-                    self.ready = Some(rows.into_iter());
-                }
-                let batch: Vec<Row> = self.ready.iter_mut().flatten().take(BATCH_ROWS).collect();
-                if batch.is_empty() {
-                    break;
-                }
-                batch
+                let Some(rows) = Box::pin(self.next_buffered(plan, run, storage, demand)).await? else { break };
+                rows
             };
+            if plan.output.len() > plan.columns.len() {
+                batch.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
+            }
             self.count(Stage::Sort, batch.len().min(self.wanted()));
             self.limit(&mut batch);
             self.count(Stage::Limit, batch.len());
@@ -227,9 +202,11 @@ impl SelectStream {
 
     /// Whether it is certain that no more rows come.
     pub fn is_done(&self) -> bool {
-        let is_read =
-            || self.source.is_done() && self.unprojected.len() + self.unlocked.len() + self.unfiltered.0.len() == 0;
-        self.done || self.ready.as_ref().map_or_else(is_read, |ready| ready.len() == 0)
+        let is_read = || match &self.buffered {
+            Some(buffered) => buffered.is_done(),
+            None => self.source.is_done() && self.unlocked.len() + self.unfiltered.0.len() == 0,
+        };
+        self.done || (self.unprojected.len() == 0 && is_read())
     }
 
     /// Whether it sorts rows that it locks one by one as its consumer, which has a LIMIT, asks for them.
@@ -366,81 +343,114 @@ impl SelectStream {
         result.map(|()| Some(Batch::Rows(rows)))
     }
 
-    /// Begins anew with the engine, which can put on disk what it holds. Nothing has been given out yet, and the transaction's snapshot is the same.
-    fn move_over(&mut self, plan: &SelectPlan, run: &Frame<'_>) -> Result<(), Error> {
-        let rows = run.engine.start(&plan.as_tree(), run).map_err(|error| {
-            // A host without an engine has no place for more.
-            if error.code == SqlState::FEATURE_NOT_SUPPORTED { run.too_much() } else { error }
-        })?;
-        self.source = SourceState::Relational(rows);
-        self.pushed = None;
-        self.moved = true;
-        Ok(())
+    /// The next rows of a query with grouping, DISTINCT or ORDER BY; perhaps none.
+    async fn next_buffered(
+        &mut self,
+        plan: &SelectPlan,
+        run: &Frame<'_>,
+        storage: &mut Reader<'_>,
+        demand: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let mut buffered = match self.buffered.take() {
+            Some(buffered) if buffered.is_done() && self.unprojected.len() == 0 => return Ok(None),
+            Some(buffered) => {
+                crate::cancel::yield_now().await;
+                buffered
+            }
+            None => Box::new(self.collect(plan, run, storage).await?),
+        };
+        let rows = match (&mut *buffered, &plan.grouping) {
+            (Buffered::Sorted(sorted), _) => sorted.next_batch()?,
+            (Buffered::Distinct(distinct), _) => {
+                distinct.next_batch(&[], run)?.inspect(|rows| self.count(Stage::Distinct, rows.len()))
+            }
+            (Buffered::Groups(groups), Some(grouping)) => {
+                if self.unprojected.len() == 0 {
+                    let mut rows = self.next_groups(groups, grouping, run)?.unwrap_or_default();
+                    rows.truncate(self.wanted());
+                    self.unprojected = rows.into_iter();
+                }
+                Some(project_some(plan, run, &mut self.unprojected, demand)?)
+            }
+            (Buffered::Groups(_), None) => return Err(Error::internal("a query without grouping has groups")),
+        };
+        self.buffered = Some(buffered);
+        Ok(rows)
     }
 
-    /// Runs the query to its end: grouping, DISTINCT, ORDER BY. `None` if that holds too much.
+    fn next_groups(
+        &self,
+        groups: &mut Groups,
+        grouping: &Grouping,
+        run: &Frame<'_>,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let Some(rows) = groups.next_batch(grouping, run)? else { return Ok(None) };
+        if groups.is_merged {
+            // The scan has returned groups instead of rows.
+            self.count(Stage::Source, rows.len());
+        }
+        self.count(Stage::Group, rows.len());
+        Ok(Some(rows))
+    }
+
+    /// Reads the source to its end, and runs all stages that need all rows, up to the last of them.
     async fn collect(
         &mut self,
         plan: &SelectPlan,
         run: &Frame<'_>,
         storage: &mut Reader<'_>,
-    ) -> Result<Option<Vec<Row>>, Error> {
-        let has_effects = run.context.catalog.has_routines() && plan.repeats_effects();
-        let run = &if has_effects { run.without_restart() } else { *run };
-        let wanted = self.left.map(|_| self.wanted());
-        if let Some(wanted) = wanted
-            && let (SourceState::Table(reader), Source::Table(access)) = (&self.source, &plan.source)
+    ) -> Result<Buffered, Error> {
+        let wanted = self.wanted();
+        if let (Some(_), SourceState::Table(reader), Source::Table(access)) = (self.left, &self.source, &plan.source)
             && reader.needs_locking(access)
         {
             let _stopwatch = self.time(Part::Source);
             let rows = Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await?;
             self.count(Stage::Source, rows.len());
-            return Ok(Some(rows));
+            return Ok(Buffered::Sorted(SortedRows::of(rows)));
         }
-        let mut output = Collected::new(plan, wanted);
-        match &plan.grouping {
-            None => {
-                while let Some(rows) = self.filtered(plan, run, storage, usize::MAX).await? {
-                    if !output.take_all(rows, run)? {
-                        return Ok(None);
-                    }
-                    if self.source.is_done() && self.unlocked.len() == 0 {
-                        break;
-                    }
-                    crate::cancel::yield_now().await;
-                }
+        let mut sink = OutputSink::new(plan, wanted);
+        let mut project = |rows: Vec<Row>| {
+            let mut rows = rows.into_iter();
+            while rows.len() > 0 {
+                sink.add(project_some(plan, run, &mut rows, usize::MAX)?, run)?;
             }
-            Some(grouping) => {
-                let (mut groups, mut is_merged) = (Groups::new(grouping), false);
-                while let Some(batch) = self.pulled(plan, run, storage, usize::MAX).await? {
-                    is_merged |= matches!(batch, Batch::Groups(_));
-                    let fits = match batch {
-                        Batch::Rows(rows) => groups.take(rows, run)?,
-                        Batch::Groups(output) => groups.merge(&output, run)?,
-                    };
-                    if !fits {
-                        return Ok(None);
-                    }
-                    if self.source.is_done() && self.unlocked.len() == 0 {
-                        break;
-                    }
-                    crate::cancel::yield_now().await;
+            Ok::<(), Error>(())
+        };
+        let Some(grouping) = &plan.grouping else {
+            while let Some(rows) = self.filtered(plan, run, storage, usize::MAX).await? {
+                project(rows)?;
+                if self.source.is_done() && self.unlocked.len() == 0 {
+                    break;
                 }
-                let groups = groups.finish(run)?;
-                if is_merged {
-                    // The scan has returned groups instead of rows.
-                    self.count(Stage::Source, groups.len());
-                }
-                self.count(Stage::Group, groups.len());
-                if !output.take_all(groups, run)? {
-                    return Ok(None);
-                }
+                crate::cancel::yield_now().await;
+            }
+            self.source.release();
+            return sink.finish(plan, wanted, self.meter.as_ref(), run).await;
+        };
+        let mut groups = Groups::new(grouping);
+        while let Some(batch) = self.pulled(plan, run, storage, usize::MAX).await? {
+            match batch {
+                Batch::Rows(rows) => groups.add_rows(&rows, grouping, run)?,
+                Batch::Groups(output) => groups.merge(&output, grouping, run)?,
+            }
+            if self.source.is_done() {
+                break;
+            }
+            crate::cancel::yield_now().await;
+        }
+        self.source.release();
+        if !plan.distinct && plan.order_by.is_empty() {
+            return Ok(Buffered::Groups(groups));
+        }
+        while let Some(rows) = self.next_groups(&mut groups, grouping, run)? {
+            project(rows)?;
+            if !groups.is_done() {
+                crate::cancel::yield_now().await;
             }
         }
-        let distinct = output.seen.len();
-        let rows = output.finish();
-        self.count(Stage::Distinct, distinct);
-        Ok(Some(rows))
+        drop(groups);
+        sink.finish(plan, wanted, self.meter.as_ref(), run).await
     }
 }
 
@@ -514,9 +524,7 @@ async fn sorted_and_locked(
             break;
         }
     }
-    let mut rows = project(plan, run, locked)?;
-    rows.iter_mut().for_each(|row| row.truncate(plan.columns.len()));
-    Ok(rows)
+    project(plan, run, locked)
 }
 
 /// The first rows by ORDER BY that were not `tried`.
@@ -536,7 +544,7 @@ async fn first_sorted(
     };
     let mut held = 0;
     let sort = |first: &mut Vec<(Row, Found)>| {
-        first.sort_by(|(a, _), (b, _)| compare(a, b, &plan.order_by));
+        first.sort_by(|(a, _), (b, _)| compare_rows(a, b, &plan.order_by));
         first.truncate(wanted);
     };
     while let Some(mut found) = found(reader, plan, access, run, storage).await? {
@@ -548,9 +556,6 @@ async fn first_sorted(
         if is_surplus(first.len(), wanted, held, run) {
             sort(&mut first);
             held = memory(&first);
-        }
-        if held > run.work_memory && wanted < usize::MAX {
-            return Err(run.too_much());
         }
         quorate_budget::check()?;
         crate::cancel::yield_now().await;
@@ -603,88 +608,4 @@ fn project_some(
         output.push(projected);
     }
     Ok(output)
-}
-
-/// Rows held back for DISTINCT and ORDER BY.
-struct Collected<'a> {
-    plan: &'a SelectPlan,
-    wanted: Option<usize>,
-    rows: Vec<Row>,
-    seen: HashSet<Row, foldhash::fast::RandomState>,
-    held: usize,
-}
-
-impl<'a> Collected<'a> {
-    fn new(plan: &'a SelectPlan, wanted: Option<usize>) -> Collected<'a> {
-        Collected { plan, wanted, rows: Vec::new(), seen: HashSet::default(), held: 0 }
-    }
-
-    /// Adds the output of rows, and says whether it may be held.
-    fn take_all(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> Result<bool, Error> {
-        let mut rows = rows.into_iter();
-        while rows.len() > 0 {
-            if !self.take(project_some(self.plan, run, &mut rows, usize::MAX)?, run) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn take(&mut self, rows: Vec<Row>, run: &Frame<'_>) -> bool {
-        for row in rows {
-            if self.plan.distinct {
-                if self.seen.contains(&row) {
-                    continue;
-                }
-                self.seen.insert(row.clone());
-                self.held += row_memory(&row);
-            }
-            self.held += row_memory(&row);
-            self.rows.push(row);
-        }
-        // Of a sorted result only the first rows are wanted; drop the others from time to time.
-        if let Some(wanted) = self.wanted
-            && !self.plan.order_by.is_empty()
-            && is_surplus(self.rows.len(), wanted, self.held, run)
-        {
-            sort(&mut self.rows, &self.plan.order_by);
-            self.rows.truncate(wanted);
-            self.held = super::memory(&self.rows) + self.seen.iter().map(|row| row_memory(row)).sum::<usize>();
-        }
-        self.held <= run.work_memory
-    }
-
-    fn finish(mut self) -> Vec<Row> {
-        sort(&mut self.rows, &self.plan.order_by);
-        let visible = self.plan.columns.len();
-        if self.plan.output.len() > visible {
-            self.rows.iter_mut().for_each(|row| row.truncate(visible));
-        }
-        self.rows
-    }
-}
-
-fn sort(rows: &mut [Row], keys: &[SortKey]) {
-    if !keys.is_empty() {
-        rows.sort_by(|a, b| compare(a, b, keys));
-    }
-}
-
-fn compare(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
-    keys.iter()
-        .map(|key| compare_values(&a[key.place], &b[key.place], key.descending, key.nulls_first))
-        .find(|order| order.is_ne())
-        .unwrap_or(Ordering::Equal)
-}
-
-/// ORDER BY's order of two values.
-pub fn compare_values(a: &Value, b: &Value, descending: bool, nulls_first: bool) -> Ordering {
-    let null = if nulls_first { Ordering::Less } else { Ordering::Greater };
-    match (a.is_null(), b.is_null()) {
-        (true, true) => Ordering::Equal,
-        (true, false) => null,
-        (false, true) => null.reverse(),
-        (false, false) if descending => b.cmp(a),
-        (false, false) => a.cmp(b),
-    }
 }

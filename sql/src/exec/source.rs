@@ -13,7 +13,6 @@ use super::operator::OperatorState;
 use super::pushdown::Pushed;
 pub(super) use super::reader::KEYS_AT_ONCE;
 use super::reader::RangeReader;
-use super::relational::RowSource;
 use super::{BATCH_ROWS, Frame, Reader, SelectStream};
 use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
@@ -86,7 +85,6 @@ pub(super) enum SourceState {
     Table(TableReader),
     Subquery(Box<SelectStream>),
     Locked(Box<RowLocker>),
-    Relational(Box<dyn RowSource>),
     Operator(Box<OperatorState>),
 }
 
@@ -123,7 +121,7 @@ impl SourceState {
             Source::Operator(operator) => {
                 SourceState::Operator(Box::new(deeper(|| OperatorState::new(operator, run, limit))?))
             }
-            Source::Relational(node) => SourceState::Relational(run.engine.start(node, run)?),
+            Source::Relational(_) => return Err(Error::internal("a query was not planned")),
         })
     }
 
@@ -133,6 +131,13 @@ impl SourceState {
             SourceState::Subquery(stream) => Some(stream),
             SourceState::Operator(state) => state.outer(),
             _ => None,
+        }
+    }
+
+    /// Frees the memory and the files of the operators below, after the last row.
+    pub(super) fn release(&mut self) {
+        if matches!(self, SourceState::Subquery(_) | SourceState::Operator(_)) {
+            deeper(|| *self = SourceState::OneRow(false));
         }
     }
 
@@ -146,9 +151,7 @@ impl SourceState {
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Kept(rows, given) => rows.len() == *given,
-            SourceState::Values(_) | SourceState::Operator(_) | SourceState::Locked(_) | SourceState::Relational(_) => {
-                false
-            }
+            SourceState::Values(_) | SourceState::Operator(_) | SourceState::Locked(_) => false,
         }
     }
 
@@ -232,7 +235,6 @@ impl SourceState {
             (SourceState::Operator(state), Source::Operator(operator)) => {
                 polled_deeper(state.next(operator, run, storage, demand)).await
             }
-            (SourceState::Relational(rows), _) => rows.next(run, storage).await,
             _ => Err(Error::internal("a source and its state differ")),
         }
     }

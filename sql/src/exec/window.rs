@@ -1,88 +1,74 @@
-//! Window functions over rows in memory.
+//! Window functions.
 //!
-//! Calls with the same PARTITION BY and ORDER BY share one sort. Sorts are stable and run in PostgreSQL's order, so the
+//! Calls with the same PARTITION BY and ORDER BY share one *pass*, which sorts the rows and then evaluates them a
+//! partition at a time. Both the sort and a partition can spill. Sorts are stable and run in PostgreSQL's order, so the
 //! rows come out as they do there. An argument is evaluated only for the rows whose value a function needs.
+//!
+//! Within a pass, a row has the input's columns, then a column for every call, then the keys of that pass.
 
 mod aggregate;
 mod frame;
+mod function;
+mod partition;
 mod range;
-#[cfg(test)]
-mod tests;
 
-use std::cmp::Ordering;
-use std::ops::Range;
-
-use self::aggregate::FrameAggregate;
-use self::frame::{FrameCursor, FrameRows, Offsets};
-use super::select::compare_values;
-use crate::cancel::check_interrupt;
-use crate::error::{Error, SqlState};
-use crate::plan::expression::Scope;
+use self::frame::Offsets;
+use self::function::CallState;
+use self::partition::{Partition, Position};
+use super::spill::{SortedRows, Sorter};
+use super::{BATCH_BYTES, BATCH_ROWS, Frame, Reader, SelectStream};
+use crate::cancel::{check_interrupt, yield_now};
+use crate::error::Error;
 use crate::plan::level::WindowCall;
-use crate::plan::relational::WindowFunction;
-use crate::value::{Row, Value};
+use crate::plan::operator::Window;
+use crate::plan::select::SortKey;
+use crate::value::{Row, Value, row_memory};
 
-/// Appends one column for each call to every row, and returns the rows sorted by the last window evaluated.
-///
-/// The expressions of the calls must contain neither subqueries nor references to outer rows.
-///
-/// # Errors
-/// 22004 and 22013 for a NULL or negative frame offset, 22014 and 22016 for the arguments of `ntile` and `nth_value`,
-/// the errors of expressions and aggregates, 53200 and 57014.
-pub fn compute(calls: &[WindowCall], rows: Vec<Row>, scope: &Scope<'_>) -> Result<Vec<Row>, Error> {
-    let offsets = calls.iter().map(|call| Offsets::evaluate(&call.frame, scope)).collect::<Result<Vec<_>, _>>()?;
-    let Some(width) = rows.first().map(Vec::len) else { return Ok(rows) };
-    let mut rows: Vec<KeyedRow> = rows.into_iter().map(|row| KeyedRow { keys: Vec::new(), row }).collect();
-    for KeyedRow { row, .. } in &mut rows {
-        row.reserve_exact(calls.len());
-        row.resize(width + calls.len(), Value::Null);
+/// The last pass, once the input has been read.
+#[derive(Default)]
+pub(super) struct WindowState(Option<Box<Pass>>);
+
+impl WindowState {
+    pub(super) async fn next(
+        &mut self,
+        plan: &Window,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let pass = match &mut self.0 {
+            Some(pass) => {
+                yield_now().await;
+                pass
+            }
+            none => none.insert(Box::new(last_pass(plan, frame, reader).await?)),
+        };
+        pass.next_batch(plan, frame)
     }
-    for group in WindowCall::group_by_window(calls) {
-        let window = &calls[group[0]];
-        sort(&mut rows, window, scope)?;
-        let partition_keys = window.partition_by.len();
-        for rows in rows.chunk_by_mut(|a, b| a.keys[..partition_keys] == b.keys[..partition_keys]) {
-            let peers = peer_groups(rows);
-            for &n in &group {
-                let results = Partition { rows, peers: &peers }.evaluate(&calls[n], &offsets[n], scope)?;
-                rows.iter_mut().zip(results).for_each(|(keyed, result)| keyed.row[width + n] = result);
+}
+
+async fn last_pass(plan: &Window, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Pass, Error> {
+    let mut previous: Option<Pass> = None;
+    for calls in WindowCall::group_by_window(&plan.calls) {
+        let mut input = PassInput::new(calls, plan, frame);
+        if let Some(mut previous) = previous.take() {
+            while let Some(rows) = previous.next_batch(plan, frame)? {
+                input.add(rows, plan, frame)?;
+                yield_now().await;
+            }
+        } else {
+            let mut stream = SelectStream::start(&plan.input, frame, None)?;
+            while let Some(rows) = stream.pull(&plan.input, frame, reader, usize::MAX).await? {
+                input.add(rows, plan, frame)?;
             }
         }
+        previous = Some(input.finish(plan, frame)?);
     }
-    Ok(rows.into_iter().map(|keyed| keyed.row).collect())
+    previous.ok_or_else(|| Error::internal("a window operator has no calls"))
 }
 
-/// A row with the values of the current window's PARTITION BY and ORDER BY keys, in that order.
-struct KeyedRow {
-    keys: Row,
-    row: Row,
-}
-
-fn sort(rows: &mut [KeyedRow], window: &WindowCall, scope: &Scope<'_>) -> Result<(), Error> {
-    let partition_by = window.partition_by.iter().map(|(expr, _)| (expr, false, false));
-    let order_by = window.order_by.iter().map(|(expr, _, descending, nulls_first)| (expr, *descending, *nulls_first));
-    let sort_keys: Vec<_> = partition_by.chain(order_by).collect();
-    for KeyedRow { keys, row } in rows.iter_mut() {
-        check_limits()?;
-        *keys = sort_keys.iter().map(|(expr, ..)| expr.eval(scope, row)).collect::<Result<_, _>>()?;
-    }
-    rows.sort_by(|a, b| {
-        (a.keys.iter().zip(&b.keys).zip(&sort_keys))
-            .map(|((a, b), (_, descending, nulls_first))| compare_values(a, b, *descending, *nulls_first))
-            .find(|order| order.is_ne())
-            .unwrap_or(Ordering::Equal)
-    });
-    Ok(())
-}
-
-/// The runs of rows with equal keys.
-fn peer_groups(rows: &[KeyedRow]) -> Vec<Range<usize>> {
-    let mut end = 0;
-    let range = |peers: &[KeyedRow]| {
-        end += peers.len();
-        end - peers.len()..end
-    };
-    rows.chunk_by(|a, b| a.keys == b.keys).map(range).collect()
+/// The number of columns before the keys.
+fn result_width(plan: &Window) -> usize {
+    plan.input.columns.len() + plan.calls.len()
 }
 
 /// Fails if the statement was canceled or is out of memory.
@@ -91,102 +77,118 @@ fn check_limits() -> Result<(), Error> {
     check_interrupt()
 }
 
-/// The sorted rows of one partition; never empty.
-#[derive(Clone, Copy)]
-struct Partition<'a> {
-    rows: &'a [KeyedRow],
-    peers: &'a [Range<usize>],
+/// A pass that is still getting its rows.
+struct PassInput {
+    /// Indexes into [`Window::calls`].
+    calls: Vec<usize>,
+    rows: InputRows,
 }
 
-/// The current row and its peer group, as indexes into a [`Partition`].
-#[derive(Clone, Copy)]
-struct Position {
-    row: usize,
-    group: usize,
+enum InputRows {
+    Unsorted(Sorter),
+    /// Without keys, all rows are one partition in their order.
+    Whole(Partition),
 }
 
-impl Partition<'_> {
-    /// The result of a call for each row.
-    fn evaluate(self, call: &WindowCall, offsets: &Offsets, scope: &Scope<'_>) -> Result<Vec<Value>, Error> {
-        let count = self.rows.len();
-        let argument = |n: usize, row: usize| call.arguments[n].eval(scope, &self.rows[row].row);
-        let value_at = |row: Option<usize>| row.map_or(Ok(Value::Null), |row| argument(0, row));
-        let ordinal = |index: usize| Ok(Value::Int64(index as i64 + 1));
-        let mut frames = FrameCursor::new(self, call, offsets, scope);
-        match &call.function {
-            WindowFunction::RowNumber => self.map(|at| ordinal(at.row)),
-            WindowFunction::Rank => self.map(|at| ordinal(self.peers[at.group].start)),
-            WindowFunction::DenseRank => self.map(|at| ordinal(at.group)),
-            WindowFunction::PercentRank => {
-                self.map(|at| Ok(Value::Float8(self.peers[at.group].start as f64 / (count - 1).max(1) as f64)))
-            }
-            WindowFunction::CumeDist => {
-                self.map(|at| Ok(Value::Float8(self.peers[at.group].end as f64 / count as f64)))
-            }
-            WindowFunction::Ntile => {
-                // The first argument that is not NULL holds for the rest of the partition, and counting starts there.
-                let mut first = None;
-                self.map(|at| {
-                    if first.is_none() {
-                        let code = SqlState::INVALID_ARGUMENT_FOR_NTILE_FUNCTION;
-                        first = positive(&argument(0, at.row)?, code, "ntile")?.map(|buckets| (at.row, buckets));
-                    }
-                    Ok(first.map(|(row, buckets)| bucket(at.row - row, count, buckets)).into())
-                })
-            }
-            WindowFunction::Lag | WindowFunction::Lead => self.map(|at| {
-                let distance = if call.arguments.len() > 1 { argument(1, at.row)?.as_i64() } else { Some(1) };
-                let Some(distance) = distance else { return Ok(Value::Null) };
-                let distance = if matches!(call.function, WindowFunction::Lag) { -distance } else { distance };
-                match usize::try_from(at.row as i64 + distance).ok().filter(|row| *row < count) {
-                    None if call.arguments.len() > 2 => argument(2, at.row),
-                    row => value_at(row),
-                }
-            }),
-            WindowFunction::FirstValue => self.map(|at| value_at(frames.advance(at)?.nth(0))),
-            WindowFunction::LastValue => self.map(|at| value_at(frames.advance(at)?.last())),
-            WindowFunction::NthValue => self.map(|at| {
-                let code = SqlState::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
-                let Some(n) = positive(&argument(1, at.row)?, code, "nth_value")? else { return Ok(Value::Null) };
-                value_at(frames.advance(at)?.nth(n - 1))
-            }),
-            WindowFunction::Aggregate(function) => {
-                let mut aggregate = FrameAggregate::new(function, call, self.rows, scope);
-                let mut previous: Option<(FrameRows, Value)> = None;
-                self.map(|at| {
-                    let frame = frames.advance(at)?;
-                    let value = match previous.take() {
-                        Some((known, value)) if known == frame => value,
-                        _ => aggregate.over(&frame)?,
-                    };
-                    previous = Some((frame, value.clone()));
-                    Ok(value)
-                })
-            }
-        }
+impl PassInput {
+    fn new(calls: Vec<usize>, plan: &Window, frame: &Frame<'_>) -> PassInput {
+        let window = &plan.calls[calls[0]];
+        let partition_by = window.partition_by.iter().map(|_| (false, false));
+        let order_by = window.order_by.iter().map(|(_, _, descending, nulls_first)| (*descending, *nulls_first));
+        let key = |(place, (descending, nulls_first))| SortKey { place, descending, nulls_first };
+        let keys: Vec<SortKey> = (result_width(plan)..).zip(partition_by.chain(order_by)).map(key).collect();
+        let rows = match keys[..] {
+            [] => InputRows::Whole(Partition::new(result_width(plan), calls.len(), frame)),
+            _ => InputRows::Unsorted(Sorter::new(keys)),
+        };
+        PassInput { calls, rows }
     }
 
-    fn map(self, mut result: impl FnMut(Position) -> Result<Value, Error>) -> Result<Vec<Value>, Error> {
-        let mut results = Vec::with_capacity(self.rows.len());
-        for (group, peers) in self.peers.iter().enumerate() {
-            for row in peers.clone() {
-                check_limits()?;
-                results.push(result(Position { row, group })?);
+    fn add(&mut self, rows: Vec<Row>, plan: &Window, frame: &Frame<'_>) -> Result<(), Error> {
+        let (window, width, scope) = (&plan.calls[self.calls[0]], result_width(plan), frame.scope());
+        let keys = window.partition_by.iter().map(|(key, _)| key).chain(window.order_by.iter().map(|(key, ..)| key));
+        for mut row in rows {
+            row.reserve_exact(width + window.partition_by.len() + window.order_by.len() - row.len());
+            row.resize(width, Value::Null);
+            for key in keys.clone() {
+                row.push(key.eval(&scope, &row)?);
+            }
+            match &mut self.rows {
+                InputRows::Unsorted(sorter) => sorter.push(row, frame)?,
+                InputRows::Whole(partition) => partition.push(row)?,
             }
         }
-        Ok(results)
+        check_limits()
+    }
+
+    fn finish(self, plan: &Window, frame: &Frame<'_>) -> Result<Pass, Error> {
+        let offsets = |number: usize| Ok((number, Offsets::evaluate(&plan.calls[number].frame, &frame.scope())?));
+        let calls = self.calls.into_iter().map(offsets).collect::<Result<Vec<_>, Error>>()?;
+        let (sorted, current) = match self.rows {
+            InputRows::Unsorted(sorter) => (sorter.finish()?, None),
+            InputRows::Whole(partition) => (SortedRows::of(Vec::new()), Evaluation::start(partition, calls.len())),
+        };
+        Ok(Pass { calls, sorted, current })
     }
 }
 
-/// An argument that must be greater than zero; `None` for NULL.
-fn positive(argument: &Value, code: SqlState, function: &str) -> Result<Option<usize>, Error> {
-    let invalid = || Error::new(code, format!("argument of {function} must be greater than zero"));
-    argument.as_i64().map(|n| usize::try_from(n).ok().filter(|n| *n > 0).ok_or_else(invalid)).transpose()
+struct Pass {
+    /// Indexes into [`Window::calls`], each with the offsets of its frame.
+    calls: Vec<(usize, Offsets)>,
+    /// The rows of the later partitions.
+    sorted: SortedRows,
+    current: Option<Evaluation>,
 }
 
-/// The bucket of a row, from 1. If the rows do not divide evenly, the first buckets hold one more.
-fn bucket(row: usize, rows: usize, buckets: usize) -> i32 {
-    let (size, larger) = (rows / buckets, rows % buckets);
-    let index = if row < larger * (size + 1) { row / (size + 1) } else { (row - larger) / size };
-    index as i32 + 1
+/// A partition whose rows from `at` on are still to be returned.
+struct Evaluation {
+    partition: Partition,
+    at: Position,
+    /// By call of the pass.
+    states: Vec<CallState>,
+}
+
+impl Evaluation {
+    fn start(partition: Partition, calls: usize) -> Option<Evaluation> {
+        Some(Evaluation {
+            at: partition.first()?,
+            states: (0..calls).map(|_| CallState::default()).collect(),
+            partition,
+        })
+    }
+}
+
+impl Pass {
+    fn next_batch(&mut self, plan: &Window, frame: &Frame<'_>) -> Result<Option<Vec<Row>>, Error> {
+        let (scope, mut rows, mut bytes) = (frame.scope(), Vec::new(), 0);
+        while rows.len() < BATCH_ROWS && bytes < BATCH_BYTES {
+            if self.current.is_none() {
+                self.current = self.next_partition(plan, frame)?;
+            }
+            let Some(Evaluation { partition, at, states }) = &mut self.current else { break };
+            check_limits()?;
+            let mut row = partition.row(at.row)?[..result_width(plan)].to_vec();
+            for ((number, offsets), state) in self.calls.iter().zip(states) {
+                let result = state.evaluate(&plan.calls[*number], offsets, at, partition, &scope)?;
+                row[plan.input.columns.len() + number] = result;
+            }
+            bytes += row_memory(&row);
+            rows.push(row);
+            if !partition.advance(at) {
+                self.current = None;
+            }
+        }
+        Ok((!rows.is_empty()).then_some(rows))
+    }
+
+    fn next_partition(&mut self, plan: &Window, frame: &Frame<'_>) -> Result<Option<Evaluation>, Error> {
+        let keys = plan.calls[self.calls[0].0].partition_by.len();
+        let mut partition = Partition::new(result_width(plan), self.calls.len(), frame);
+        while self.sorted.peek().is_some_and(|row| partition.accepts(row, keys))
+            && let Some(row) = self.sorted.next_row()?
+        {
+            partition.push(row)?;
+        }
+        Ok(Evaluation::start(partition, self.calls.len()))
+    }
 }

@@ -427,7 +427,6 @@ fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
         Source::Table(access) => access.table.id == table || access.table.parent.is_some(),
         Source::Subquery(inner, _) => goes_on_reading(inner, table),
-        // Which of its leaves are still read then, only the engine knows.
         Source::Relational(_) | Source::Operator(_) | Source::Locked(_) | Source::Cte(_) => true,
         _ => false,
     }

@@ -25,10 +25,10 @@ pub struct Environment {
     pub process_id: i32,
     /// Settings of the startup message (`application_name`, `DateStyle`, `options` already split, ...), applied as the session's defaults.
     pub startup_parameters: Vec<(String, String)>,
-    /// Bytes that one statement may hold for sorting, grouping and held-back results before it fails with 53200.
+    /// The bytes that one operator may hold before it spills.
     pub work_memory: usize,
-    /// Runs queries over several relations.
-    pub engine: Arc<dyn crate::exec::relational::Engine>,
+    /// The instance's shared memory and disk space for large operators.
+    pub scratch: Arc<crate::scratch::Scratch>,
 }
 
 impl fmt::Debug for Environment {

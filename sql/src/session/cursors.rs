@@ -1,9 +1,9 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
-//! A cursor is a query under way that a name stands for; it goes forward only. It shows what its query saw when it was declared: before its own
-//! transaction changes anything, what is left of it is read into memory. WITH HOLD it outlives its transaction: what is left is read before the
-//! commit. Both are bounded by what a statement may hold (53200); the cursor stays as it was then. After another error of its query a cursor can
-//! only be closed.
+//! A cursor is a named query in progress, which goes forward only. It shows what its query saw when it was declared,
+//! so its remaining rows are spooled before its own transaction changes anything. Those of a WITH HOLD cursor are spooled
+//! before the commit. If the disk is full (53100), the cursor stays as it was. After an error of its query, a cursor
+//! can only be closed.
 //!
 //! The rows of a FOR UPDATE or FOR SHARE cursor carry the keys of their stored rows behind the visible columns, until
 //! they are fetched. A row that the transaction has changed by then is skipped.
@@ -17,18 +17,12 @@ use super::streams::{Execution, RowStream};
 use super::transaction::Block;
 use crate::answer::{Column, CommandTag};
 use crate::error::{Error, SqlState};
-use crate::exec::memory;
+use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::value::{Row, Value};
 
 /// Cursors of one session.
 const CURSORS_MAX: usize = 1000;
-
-/// What to do where a cursor would be too large to outlive the DECLARE.
-const ALONE: &str = "A WITH HOLD cursor is buffered in memory when its transaction ends. Declare and fetch it \
-    inside one transaction block, or select fewer rows.";
-const BEFORE_CHANGE: &str = "before the transaction changes anything";
-const BEFORE_COMMIT: &str = "before its transaction is committed";
 
 /// One cursor.
 pub(super) struct Cursor {
@@ -78,11 +72,11 @@ impl Session {
         } else {
             self.run_holding(&query, parameters, End::Stay, 0).await?
         };
-        let Execution::Rows(rows) = execution else {
+        let Execution::Rows(mut rows) = execution else {
             return Err(Error::internal("a query gave no rows, not even none"));
         };
-        if alone && !rows.is_read() {
-            return Err(self.too_much(ALONE));
+        if alone {
+            rows.spool_all(self).await?;
         }
         let (savepoints, hold) = (self.savepoints_made(), declare.hold);
         self.cursors.insert(
@@ -96,12 +90,7 @@ impl Session {
                 _name: self.remembered.routines.reserve_cursor_name(&declare.name),
             },
         );
-        if alone {
-            if let Err(error) = self.check_held(self.held_bytes(|_| true), ALONE) {
-                self.cursors.remove(&declare.name);
-                return Err(error);
-            }
-        } else if ends {
+        if ends && !alone {
             self.commit().await?;
         }
         Ok(Execution::Done(CommandTag::plain("DECLARE CURSOR")))
@@ -161,7 +150,7 @@ impl Session {
         let (name, mut cursor) = self.cursors.remove_entry(name).ok_or_else(|| missing(name))?;
         let rows = cursor.rows.own_next(self, max_rows).await;
         if rows.is_err() {
-            cursor.rows = read(cursor.rows.columns(), Vec::new());
+            cursor.rows = RowStream::held(Some(cursor.rows.columns().into()), Vec::new(), cursor.rows.tag());
             cursor.failed = true;
         }
         // Without a savepoint its transaction has ended with the error, and all its cursors.
@@ -193,7 +182,7 @@ impl Session {
     /// Before a statement that may change what cursors are about to read.
     pub(super) async fn settle_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let changes = statement.may_change() && self.cursors.values().any(|cursor| !cursor.rows.is_read());
-        let read = if changes { self.read_cursors(|_| true, BEFORE_CHANGE).await } else { Ok(()) };
+        let read = if changes { self.read_cursors(|_| true).await } else { Ok(()) };
         self.remembered.cursor_rows.begin_statement(self.savepoints_made() + 1);
         read
     }
@@ -201,8 +190,7 @@ impl Session {
     /// Before a commit: cursors that outlive it need the transaction no more.
     pub(super) async fn hold_cursors(&mut self) -> Result<(), Error> {
         if self.cursors.values().any(|cursor| cursor.hold && !cursor.outlived) {
-            self.read_cursors(|cursor| cursor.hold, BEFORE_COMMIT).await?;
-            self.check_held(self.held_bytes(|cursor| cursor.hold), ALONE)?;
+            self.read_cursors(|cursor| cursor.hold).await?;
         }
         Ok(())
     }
@@ -212,58 +200,38 @@ impl Session {
         self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| cursor.outlived = true);
     }
 
-    /// Reads into memory what is left of cursors. All of a session share what one statement may hold.
-    async fn read_cursors(&mut self, which: impl Fn(&Cursor) -> bool, when: &str) -> Result<(), Error> {
+    /// Runs the queries of cursors to their ends, and spools the rows.
+    async fn read_cursors(&mut self, which: impl Fn(&Cursor) -> bool) -> Result<(), Error> {
         let mut names: Vec<String> =
             self.cursors.iter().filter(|(_, cursor)| which(cursor)).map(|(name, _)| name.clone()).collect();
         names.sort_unstable();
-        let mut held = self.held_bytes(&which);
         for name in names {
             let deadline = self.deadline();
             let Some(cursor) = self.cursors.get_mut(&name).filter(|cursor| !cursor.rows.is_read()) else { continue };
             cursor.rows.let_take(deadline);
             let (visible, hold) = (cursor.rows.columns().len(), cursor.hold);
-            let mut rows: Vec<Row> = Vec::new();
+            let mut spool = self.remembered.cursor_spool();
             while let Some(batch) = self.rows_with_keys(&name, usize::MAX).await? {
                 let keys = batch.iter().filter(|_| !hold).flat_map(|row| row_keys(row, visible));
                 keys.for_each(|key| self.remembered.cursor_rows.watch(key));
-                held += memory(&batch);
-                rows.extend(batch);
-                if let Err(error) = self.check_held(held, &kept(&name, when)) {
-                    self.put_back(&name, rows);
-                    return Err(error);
+                if let Err(error) = spool.extend(batch) {
+                    self.put_back(&name, spool);
+                    return Err(error.with_hint(format!(
+                        "The remaining rows of cursor \"{name}\" must be spooled before its transaction changes \
+                         anything or commits. Fetch them first, close the cursor, or raise spill_limit."
+                    )));
                 }
             }
-            if let Some(cursor) = self.cursors.get_mut(&name) {
-                cursor.rows = read(cursor.rows.columns(), rows);
-            }
+            self.put_back(&name, spool);
         }
         Ok(())
     }
 
     /// Gives rows back to a cursor: they are fetched again.
-    pub(super) fn put_back(&mut self, name: &str, rows: Vec<Row>) {
+    pub(super) fn put_back(&mut self, name: &str, rows: Spool) {
         if let Some(cursor) = self.cursors.get_mut(name) {
             cursor.rows.put_back(rows);
         }
-    }
-
-    /// About how many bytes the rows take of cursors whose queries are done.
-    fn held_bytes(&self, which: impl Fn(&Cursor) -> bool) -> usize {
-        let read = self.cursors.values().filter(|cursor| which(cursor) && cursor.rows.is_read());
-        read.map(|cursor| cursor.rows.held_bytes()).sum()
-    }
-
-    /// # Errors
-    /// 53200 if that is more than a statement may hold.
-    pub(super) fn check_held(&self, held: usize, hint: &str) -> Result<(), Error> {
-        if held <= self.environment.work_memory { Ok(()) } else { Err(self.too_much(hint)) }
-    }
-
-    fn too_much(&self, hint: &str) -> Error {
-        let detail =
-            format!("The rows of this session's cursors take more than {} bytes.", self.environment.work_memory);
-        Error::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(detail).with_hint(hint)
     }
 
     /// After the end of a transaction: those that do not outlive it are gone.
@@ -281,18 +249,6 @@ impl Session {
 
 fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {
     row.iter().skip(visible).filter_map(|value| if let Value::Bytes(key) = value { Some(&key[..]) } else { None })
-}
-
-/// A cursor whose rows are all here.
-fn read(columns: &[Column], rows: Vec<Row>) -> RowStream {
-    RowStream::held(Some(columns.into()), rows, CommandTag::counted("SELECT", 0))
-}
-
-fn kept(name: &str, when: &str) -> String {
-    format!(
-        "The remaining rows of cursor \"{name}\" must be buffered in memory {when}. Fetch them first, or close \
-         the cursor."
-    )
 }
 
 #[cold]

@@ -493,7 +493,6 @@ pub(super) async fn plan(
                 parameters: values?,
                 slots: Vec::new(),
                 work_memory: surroundings.remembered.work_memory,
-                engine: surroundings.remembered.engine.clone(),
                 materialized: Default::default(),
                 profile: None,
                 commits: commits && (alone || isolation == Isolation::Serializable),

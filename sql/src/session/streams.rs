@@ -18,8 +18,9 @@ use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
 use crate::exec::routines::{ReadPoint, TopLevel};
+use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::valid;
-use crate::exec::{Frame, Reader, Run, SelectStream, memory};
+use crate::exec::{Frame, Reader, Run, SelectStream};
 use crate::plan::Body;
 use crate::storage::DetachedView;
 use crate::value::Row;
@@ -58,6 +59,8 @@ pub(super) struct Live {
 pub struct RowStream {
     columns: Arc<[Column]>,
     ready: std::vec::IntoIter<Row>,
+    /// The rows between `ready` and `more`. The last spool comes first.
+    spooled: Vec<SpoolReader>,
     more: Option<Box<(Run, SelectStream, Live)>>,
     given: u64,
     /// FETCH: the cursor that they come from, and how many are left to be given.
@@ -71,6 +74,7 @@ impl RowStream {
         RowStream {
             columns: columns.unwrap_or_else(|| Arc::from([])),
             ready: rows.into_iter(),
+            spooled: Vec::new(),
             more: None,
             given: 0,
             cursor: None,
@@ -115,7 +119,7 @@ impl RowStream {
 
     /// Whether all remaining rows are in memory, so that [`RowStream::next_held`] can replace [`RowStream::next`].
     pub fn holds_all_rows(&self) -> bool {
-        self.is_read() && self.cursor.is_none()
+        self.is_read() && self.spooled.is_empty() && self.cursor.is_none()
     }
 
     /// The next rows that are in memory, `max_rows` at most; `None` if there are none.
@@ -134,6 +138,17 @@ impl RowStream {
         loop {
             if let Some(rows) = self.next_held(max_rows) {
                 return Ok(Some(rows));
+            }
+            if let Some(spool) = self.spooled.last_mut() {
+                match spool.next_batch() {
+                    Ok(rows) => self.ready = rows.unwrap_or_default().into_iter(),
+                    Err(error) => {
+                        Box::pin(session.fail(&error)).await;
+                        return Err(error);
+                    }
+                }
+                self.spooled.pop_if(|spool| spool.is_done());
+                continue;
             }
             let Some(mut more) = self.more.take() else { return Ok(None) };
             let (run, stream, live) = &mut *more;
@@ -165,32 +180,31 @@ impl RowStream {
     /// Reads now what FETCH gives, as where it is not given at once: the cursor stands behind all of it then, and may be closed.
     ///
     /// # Errors
-    /// 53200 for more than a statement may hold, and as [`RowStream::next`].
+    /// 53100 if the rows cannot be spooled, and as [`RowStream::next`].
     pub fn fetch_all<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let Some((name, left)) = self.cursor.clone() else { return Ok(()) };
-            let most = usize::try_from(left).unwrap_or(usize::MAX);
-            let mut rows: Vec<Row> = Vec::new();
-            let mut held = 0;
-            while let Some(batch) = self.next(session, most).await? {
-                held += memory(&batch);
-                rows.extend(batch);
-                if let Err(error) = session.check_held(held, "Fetch fewer rows at a time.") {
-                    session.put_back(&name, rows);
+            let Some((name, _)) = self.cursor.clone() else { return Ok(()) };
+            let mut spool = session.remembered.cursor_spool();
+            while let Some(batch) = self.next(session, usize::MAX).await? {
+                if let Err(error) = spool.extend(batch) {
+                    session.put_back(&name, spool);
                     session.fail(&error).await;
                     return Err(error);
                 }
             }
-            *self = RowStream::held(Some(self.columns.clone()), rows, CommandTag::plain("FETCH"));
+            *self = RowStream::held(Some(self.columns.clone()), Vec::new(), CommandTag::plain("FETCH"));
+            self.put_back(spool);
             Ok(())
         })
     }
 
-    /// Gives rows back that it gave last: they come again.
-    pub(super) fn put_back(&mut self, mut rows: Vec<Row>) {
+    /// Takes back the rows that it returned last, so that they come again.
+    pub(super) fn put_back(&mut self, rows: Spool) {
         self.given = self.given.saturating_sub(rows.len() as u64);
-        rows.extend(std::mem::take(&mut self.ready));
-        self.ready = rows.into_iter();
+        if self.ready.len() > 0 {
+            self.spooled.push(rows.sibling(std::mem::take(&mut self.ready)).into_reader());
+        }
+        self.spooled.extend((!rows.is_empty()).then(|| rows.into_reader()));
     }
 
     /// A next part of the rows is asked for: it is counted by itself, and may take as long as a statement of its own.
@@ -200,47 +214,36 @@ impl RowStream {
         self.let_take(session.deadline());
     }
 
-    /// Reads what is left into memory: it shows what was there before the transaction changes more. `held` counts the bytes of all such rows.
+    /// Spools the remaining rows, so that they show none of the transaction's later changes.
     ///
     /// # Errors
-    /// 53200 for more than a statement may hold, and as [`RowStream::next`]. It cannot be gone on with then.
-    pub fn read_rest<'a>(
-        &'a mut self,
-        session: &'a mut Session,
-        held: &'a mut usize,
-    ) -> BoxFuture<'a, Result<(), Error>> {
+    /// 53100 if they cannot be spooled, and as [`RowStream::next`]. The stream cannot be continued then.
+    pub fn read_rest<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let Some(more) = &self.more else {
-                *held += self.held_bytes();
-                return Ok(());
-            };
+            let Some(more) = &self.more else { return Ok(()) };
             if session.open.as_ref().is_none_or(|open| open.serial != more.2.serial) {
                 // Its transaction has ended: nothing can change what it shows, and nobody can see it.
                 return Ok(());
             }
             self.let_take(session.deadline());
-            let mut rows: Vec<Row> = Vec::new();
-            while let Some(batch) = self.own_next(session, usize::MAX).await? {
-                *held += memory(&batch);
-                rows.extend(batch);
-                let hint = "The remaining rows of a partly fetched result must be buffered in memory before the \
-                transaction changes anything. Fetch them first.";
-                if let Err(error) = session.check_held(*held, hint) {
-                    session.fail(&error).await;
-                    return Err(error);
-                }
-            }
-            self.put_back(rows);
-            Ok(())
+            self.spool_all(session).await
         })
     }
 
-    /// About how many bytes the rows take that are here and were not given yet.
-    pub(super) fn held_bytes(&self) -> usize {
-        memory(self.ready.as_slice())
+    /// Runs the query to its end, and moves all remaining rows into one of the session's spools.
+    pub(super) async fn spool_all(&mut self, session: &mut Session) -> Result<(), Error> {
+        let mut spool = session.remembered.cursor_spool();
+        while let Some(batch) = self.own_next(session, usize::MAX).await? {
+            if let Err(error) = spool.extend(batch) {
+                session.fail(&error).await;
+                return Err(error);
+            }
+        }
+        self.put_back(spool);
+        Ok(())
     }
 
-    /// Whether all its rows are here already.
+    /// Whether its query has ended, so that all remaining rows are in memory or spooled.
     pub(super) fn is_read(&self) -> bool {
         self.more.is_none()
     }

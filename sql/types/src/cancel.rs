@@ -51,7 +51,7 @@ struct Polled {
 }
 
 thread_local! {
-    /// By thread and not by session: the query engine's threads may work for another cursor of it meanwhile.
+    /// The statement that this thread is polling.
     static POLLED: RefCell<Option<Polled>> = const { RefCell::new(None) };
 }
 

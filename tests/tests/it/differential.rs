@@ -5,8 +5,8 @@
 //! the number of rows have to agree, since values such as OIDs are each server's own. Rows are compared in order if the statement ends with an ORDER BY
 //! of its own, else as a set. PostgreSQL gets statements without what says where rows and entries lie: DISTRIBUTE BY and GLOBAL.
 //!
-//! Queries over stored tables are asked a second time here so that the engine does with their rows what the compiled plans did: that too gives
-//! the same answers.
+//! Queries over stored tables are asked a second time with each table behind a join, so that nothing is pushed down.
+//! That must give the same answers.
 //!
 //! Queries and row changes outside blocks also run once for each of their constants, with an untyped parameter in its
 //! place. Those runs are rolled back.
@@ -126,9 +126,9 @@ fn without_placement(statement: &str) -> String {
 /// The tables that the scripts make.
 const TABLES: [&str; 7] = ["sale", "shop", "emp", "dept", "refund", "sp", "sq"];
 
-/// A query with each table of its FROM behind a join that changes nothing, so that all that is done with its rows is left to the engine. `None`
+/// A query with each table of its FROM behind a join that changes nothing, so that the gateway does all the work. `None`
 /// for what has no such table.
-fn by_the_engine(statement: &str) -> Option<String> {
+fn behind_joins(statement: &str) -> Option<String> {
     if !(statement.starts_with("SELECT") || statement.starts_with("WITH")) || statement.contains(" FOR ") {
         return None;
     }
@@ -172,7 +172,7 @@ async fn schemas_work_as_in_postgresql_in_one_replica_set() {
     compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }, true).await;
 }
 
-/// Runs the scripts of a directory on both. How many queries were asked of the engine too.
+/// Runs the scripts of a directory on both. How many queries were asked behind joins too.
 async fn compare_scripts(directory: &str, options: Options, uses_parameters: bool) -> usize {
     let mut scripts: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
@@ -210,11 +210,11 @@ async fn compare_scripts(directory: &str, options: Options, uses_parameters: boo
             let place = format!("{}:{number}", script.file_name().unwrap().to_string_lossy());
             // A refusal ends the block that it is in, so it is not asked for again.
             let again = matches!(here, Answer::Rows(..)) || !in_blocks;
-            if let Some(other) = by_the_engine(line).filter(|_| again) {
+            if let Some(other) = behind_joins(line).filter(|_| again) {
                 let again = ask(&mut ours, &other).await;
                 twice += 1;
                 if again != here {
-                    writeln!(report, "{place}: {line}\n  compiled:      {here:?}\n  by the engine: {again:?}").unwrap();
+                    writeln!(report, "{place}: {line}\n  as written:   {here:?}\n  behind joins: {again:?}").unwrap();
                 }
             }
             let same = if std::mem::take(&mut shape) { here.shape() == there.shape() } else { here == there };

@@ -2,7 +2,7 @@
 //! and none computes for long without looking whether it was cancelled.
 //!
 //! `QUORATE_STATEMENTS=N` or `FIRST..END` says which seeds are run.
-//! Add the statements that a run finds to `sql/query/testscripts/queries/edges`.
+//! Add the statements that a run finds to `sql/testscripts/queries/edges`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

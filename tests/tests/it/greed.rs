@@ -149,7 +149,7 @@ async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory
     }
     let peak = grid.instance(1).peak_memory();
     assert!(peak < bound, "{} MiB", peak >> 20);
-    // A wide value has other queries begin anew with smaller batches.
+    // A wide value does not make a query draw its numbers again.
     let drawing = "SELECT max(n) FROM (SELECT nextval('s') AS n, repeat('x', g / 2000 * 200000) AS v, g FROM generate_series(1, 2000) g) a \
         JOIN generate_series(1, 2000) h ON g = h WHERE length(v) <> h";
     modest.batch("CREATE SEQUENCE s").await.unwrap();

@@ -199,19 +199,26 @@ async fn endless_joins_end_in_time_and_hold_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_join_beyond_memory_is_refused_while_a_sort_goes_to_disk() {
-    let config = "memory_limit = \"128MiB\"".to_owned();
-    let grid = Grid::start_with(Options { config, ..Options::default() }).await;
+async fn operators_over_ten_times_their_work_memory_stay_within_the_memory_limit() {
+    let config = "memory_limit = '128MiB'".to_owned();
+    let mut grid =
+        Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);
-    // A sixth of the limit is for queries: these texts take more to sort, and go to disk.
-    let sorted = "SELECT t FROM (SELECT row_number() OVER (ORDER BY t) AS n, t FROM \
-         (SELECT repeat(i::text, 20) AS t FROM generate_series(1, 500000) AS g(i)) x) y WHERE n = 500000";
-    assert_eq!(session.value(sorted).await.unwrap(), "99999".repeat(20));
-    // The smaller side of a join is held, and so many texts are too many.
-    let large = "SELECT count(*) FROM (SELECT i, repeat(i::text, 20) AS t FROM generate_series(1, 500000) AS g(i)) a \
-         JOIN (SELECT i, repeat(i::text, 20) AS t FROM generate_series(1, 500000) AS g(i)) b ON a.i = b.i AND a.t || b.t <> ''";
-    let failure = session.batch(large).await.unwrap_err();
-    assert_eq!(failure.code(), Some("53200"), "{failure}");
-    assert_eq!(session.number("SELECT 1").await.unwrap(), 1, "the session goes on");
+    // 200 MB, of which nine tenths have the same `hot`. The work memory is 16 MiB.
+    let view = "CREATE VIEW v AS SELECT i, CASE WHEN i % 10 = 0 THEN i ELSE 1 END hot, lpad(i::text, 1000) t \
+        FROM generate_series(1, 200000) i OFFSET 0";
+    session.batch(view).await.unwrap();
+    for (query, expected) in [
+        ("SELECT ltrim(t)::int FROM v ORDER BY t DESC OFFSET 199999", 1),
+        ("SELECT count(*) FROM v a JOIN v b USING (t)", 200_000),
+        ("SELECT count(*) FROM v a FULL JOIN v b ON a.i = b.hot AND a.t <= b.t", 379_999),
+        ("SELECT count(*) FROM (SELECT t FROM v GROUP BY t HAVING count(*) = 1) g", 200_000),
+        ("SELECT max(n) FROM (SELECT count(DISTINCT t) n FROM v GROUP BY hot) g", 180_000),
+        ("SELECT count(p) FROM (SELECT lag(t) OVER (PARTITION BY hot ORDER BY i) p FROM v) w", 179_999),
+    ] {
+        assert_eq!(session.number(query).await.unwrap(), expected, "{query}");
+    }
+    let peak = grid.instance(1).peak_memory();
+    assert!(peak < 2 * (128 << 20), "the instance took {} MiB", peak >> 20);
     grid.finish().await;
 }

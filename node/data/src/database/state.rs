@@ -62,7 +62,7 @@ pub(crate) struct DatabaseState {
     pub(crate) board: Board,
     pub(crate) roles: Arc<RoleCache>,
     pub(crate) databases: SharedDatabases,
-    pub(crate) engine: SharedEngine,
+    pub(crate) scratch: SharedScratch,
     pub(crate) ctype: Ctype,
     /// The instances of the grid.
     pub(crate) gateways: RwLock<Vec<u32>>,
@@ -81,11 +81,11 @@ pub struct SharedState {
     pub roles: Arc<RoleCache>,
     /// The grid's databases, for statements about them. Set before any database exists here.
     pub databases: SharedDatabases,
-    /// The instance's batch executor. Index builds without a client spill through it.
-    pub engine: SharedEngine,
+    /// The instance's space for temporary files, which index builds without a client use too.
+    pub scratch: SharedScratch,
 }
 
-type SharedEngine = Arc<std::sync::OnceLock<Arc<dyn quorate_sql::exec::relational::Engine>>>;
+type SharedScratch = Arc<std::sync::OnceLock<Arc<quorate_sql::scratch::Scratch>>>;
 type SharedDatabases = Arc<std::sync::OnceLock<Arc<dyn storage::databases::Databases>>>;
 
 /// Which slots the transactions of a session may use.
@@ -115,7 +115,7 @@ impl DatabaseState {
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        SharedState { all, roles, databases, engine }: SharedState,
+        SharedState { all, roles, databases, scratch }: SharedState,
         clock: Arc<Clock>,
         config: Config,
     ) -> Self {
@@ -133,7 +133,7 @@ impl DatabaseState {
             all,
             roles,
             databases,
-            engine,
+            scratch,
             ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
             gateway,
             coordinator,

@@ -12,7 +12,6 @@ use quorate_management::model::options::RequestId;
 use quorate_sql::board::SessionDefault;
 use quorate_sql::catalog::{Rights, oids};
 use quorate_sql::error::Error;
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::keywords::quote_ident;
 use quorate_sql::session::{Environment, Session};
 use quorate_sql::storage::system_rows::{self, SystemRow};
@@ -127,7 +126,7 @@ impl Database {
             process_id: 0,
             startup_parameters: Vec::new(),
             work_memory: 0,
-            engine: Arc::new(NoEngine),
+            scratch: Arc::default(),
         };
         let mut session = Session::new(self.clone(), Rights::SUPERUSERS.to_owned(), name.to_owned(), environment)?;
         session.authenticated_as(oids::USER);

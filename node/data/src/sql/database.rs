@@ -15,7 +15,6 @@ use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Catalog, Roles, RolesChange, oids};
 use quorate_sql::databases::Ctype;
 use quorate_sql::error::Error;
-use quorate_sql::exec::relational::NoEngine;
 use quorate_sql::session::{Environment, Session};
 use quorate_sql::storage;
 use quorate_txn::coordinator::Options;
@@ -44,7 +43,7 @@ pub(crate) fn own_session(database: &Arc<DatabaseState>, access: Access) -> Resu
         process_id: 0,
         startup_parameters: Vec::new(),
         work_memory: OWN_WORK_MEMORY,
-        engine: database.engine.get().cloned().unwrap_or_else(|| Arc::new(NoEngine)),
+        scratch: database.scratch.get().cloned().unwrap_or_default(),
     };
     let mut session = Session::new(
         Arc::new(Database { inner: database.clone(), access, tasks: Vec::new() }),

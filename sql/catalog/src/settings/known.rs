@@ -147,7 +147,13 @@ pub(super) static KNOWN: &[Known] = &[
         "quorate.executor",
         "auto",
         Kind::Word(&["auto", "rows", "batches"]),
-        "The executor for queries over several relations. auto chooses by estimated memory use.",
+        "Accepted for compatibility with earlier releases; it has no effect.",
+    ),
+    known(
+        "quorate.work_memory",
+        "0",
+        Kind::Int(0, i32::MAX as i64),
+        "Lowers the memory that a sort, join or aggregation holds before it spills, in kilobytes. 0 is automatic.",
     ),
     known(
         "quorate.regex_syntax",

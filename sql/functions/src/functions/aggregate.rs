@@ -3,8 +3,6 @@
 //! [`resolve_aggregate`] finds one; the executor makes an [`Accumulator`] per group and feeds it. Filters, DISTINCT and the order of
 //! input are the executor's; `count(*)` is `count` without arguments. NULLs are skipped by the accumulators themselves.
 
-use std::collections::HashSet;
-
 pub(super) use definitions::{LEVEL_2, LEVEL_3};
 
 use super::calls::no_match;
@@ -455,29 +453,6 @@ impl Accumulator for ArrayAgg {
             array.values().iter().for_each(|value| self.push(value.clone()));
         }
         Ok(())
-    }
-}
-
-/// Rows already seen, for `DISTINCT` in aggregates.
-#[derive(Default)]
-pub struct Seen {
-    rows: HashSet<Vec<Value>>,
-    memory: usize,
-}
-
-impl Seen {
-    /// Notes the arguments; whether they are new.
-    pub fn insert(&mut self, arguments: &[Value]) -> bool {
-        let new = self.rows.insert(arguments.to_vec());
-        if new {
-            self.memory += arguments.iter().map(Value::memory).sum::<usize>() + 48;
-        }
-        new
-    }
-
-    /// Bytes of memory, for accounting.
-    pub fn memory(&self) -> usize {
-        self.memory
     }
 }
 

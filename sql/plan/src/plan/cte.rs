@@ -148,15 +148,6 @@ impl Node {
     pub(super) fn is_self_contained(&self) -> bool {
         !self.refers_outside() && !self.reads_work()
     }
-
-    /// The tree as a query. A leaf keeps the names of its columns.
-    pub(super) fn into_query(self) -> SelectPlan {
-        if let Node::Rows(plan) = self {
-            return *plan;
-        }
-        let columns = self.types().into_iter().map(|ty| Column::plain("?column?", ty)).collect();
-        SelectPlan::of_node(self, columns)
-    }
 }
 
 impl SelectPlan {

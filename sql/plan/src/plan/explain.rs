@@ -1,11 +1,10 @@
 //! EXPLAIN: a plan as a tree of nodes, rendered as text or JSON in the layouts that tools for PostgreSQL parse.
 //!
 //! ```text
-//! plan (+ measurements) → nodes (describe, scans, operators, batches) → index suggestions (advice) → text, json
+//! plan (+ measurements) → nodes (describe, scans, operators) → index suggestions (advice) → text, json
 //! ```
 
 mod advice;
-mod batches;
 mod describe;
 mod expressions;
 mod json;

@@ -2,7 +2,7 @@
 //!
 //! An uncorrelated subquery that calls routines is lazy, because it may have effects or recurse: it runs when its value
 //! is first needed. The parts of a condition that are the same for all rows run before the first row instead, so that
-//! access paths, pushdown and the batch executor can use their values.
+//! access paths and pushdown can use their values.
 
 use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;

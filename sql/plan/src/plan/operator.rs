@@ -1,4 +1,4 @@
-//! The operators of the row executor that combine or reshape the rows of whole plans: joins, subplans, set operations.
+//! The operators that combine or reshape the rows of whole plans: joins, subplans, set operations.
 //!
 //! An operator is the [source](super::select::Source::Operator) of a [`SelectPlan`], whose stages filter, group, sort
 //! and limit its rows. Only the optimizer creates operators. A correlated plan reads the values of the outer row as
@@ -10,13 +10,9 @@ use super::cte::Cte;
 use super::expression::Expr;
 use super::level::WindowCall;
 use super::partitions::pruning::Pruning;
-use super::relational::Node;
 use super::select::{SelectPlan, SortKey};
 use crate::catalog::Table;
 use crate::functions::BinaryFn;
-
-/// The work memory of a small instance. The bounds for operators that cannot spill grow with the part above it.
-pub const SMALL_WORK_MEMORY: usize = 16 << 20;
 
 /// An operator with its inputs.
 #[derive(Clone, Debug)]
@@ -32,14 +28,13 @@ pub enum Operator {
     Partitions(PartitionScan),
     SetOperation(SetOperation),
     Recursive(Recursive),
-    /// The rows that a [`Recursive`] or [`Segments`] around it has put into this argument.
+    /// The rows that a [`Recursive`] or [`Segments`] around it has put into the work table with this number.
     WorkTable(usize),
     Expand(Expand),
     Window(Window),
     Unique(Unique),
     Segments(Segments),
     LimitWithTies(LimitWithTies),
-    Fallback(Fallback),
 }
 
 /// The rows that a join returns. Semi and anti joins return only the columns of the outer side.
@@ -55,6 +50,18 @@ pub enum JoinType {
     Semi,
     /// Each outer row that has no match.
     Anti,
+}
+
+impl JoinType {
+    /// Whether it returns the inner rows that have no match.
+    pub fn keeps_inner(self) -> bool {
+        matches!(self, JoinType::Right | JoinType::Full)
+    }
+
+    /// Whether it returns the outer rows that have no match.
+    pub fn keeps_outer(self) -> bool {
+        matches!(self, JoinType::Left | JoinType::Full | JoinType::Anti)
+    }
 }
 
 /// A plan that runs once per outer row. The runs for a batch of outer rows share their requests to storage.
@@ -80,8 +87,7 @@ pub struct NestedLoop {
     pub is_lazy: bool,
 }
 
-/// A join that holds its inner side in memory. Its rows are the outer columns, then the inner ones, in the order of the
-/// outer rows.
+/// A join through a hash table of its inner side. Its rows are the outer columns, then the inner ones.
 #[derive(Clone, Debug)]
 pub struct HashJoin {
     pub outer: SelectPlan,
@@ -93,6 +99,8 @@ pub struct HashJoin {
     pub join_type: JoinType,
     /// The side whose scan is [filtered](super::join_filter) by the keys of the other side, which is read first.
     pub filtered: Option<JoinSide>,
+    /// The plan relies on the order of the outer rows, so the join must keep it even if it spills.
+    pub keeps_order: bool,
 }
 
 /// An input of a hash join.
@@ -168,8 +176,7 @@ pub struct Materialize {
     /// Only rows whose `keys` equal `values` are returned.
     pub keys: Vec<Expr>,
     pub values: Vec<Expr>,
-    /// The same rows read from storage, for the first run and for an input that does not fit in memory. `None` if the
-    /// input is volatile or deeply nested.
+    /// The same rows read from storage, for the first run. `None` if the input is volatile or deeply nested.
     pub direct: Option<SelectPlan>,
     /// The input has a choice among ties, so the first run uses the kept rows too.
     pub has_choice: bool,
@@ -219,12 +226,12 @@ pub struct SetOperation {
 pub struct Recursive {
     pub first: SelectPlan,
     pub step: SelectPlan,
-    /// The argument in which the step finds the rows of the previous iteration.
+    /// The work table in which the step finds the rows of the previous iteration.
     pub work_table: usize,
     pub all: bool,
 }
 
-/// Set-returning functions, as [`Node::Expand`].
+/// Set-returning functions, as [`Node::Expand`](super::relational::Node::Expand).
 #[derive(Clone, Debug)]
 pub struct Expand {
     pub input: SelectPlan,
@@ -251,7 +258,7 @@ pub struct Unique {
 pub struct Segments {
     pub input: SelectPlan,
     pub keys: Vec<usize>,
-    /// The argument in which `body` finds the chunk.
+    /// The work table in which `body` finds the chunk.
     pub work_table: usize,
     pub body: SelectPlan,
 }
@@ -263,13 +270,6 @@ pub struct LimitWithTies {
     pub keys: Vec<usize>,
     pub limit: Expr,
     pub offset: Option<Expr>,
-}
-
-/// Runs `rows`, and starts again with `batches`, which can spill, if memory runs out before the first row is returned.
-#[derive(Clone, Debug)]
-pub struct Fallback {
-    pub rows: SelectPlan,
-    pub batches: Node,
 }
 
 impl Operator {
@@ -290,8 +290,7 @@ impl Operator {
             | Operator::Expand(Expand { input, .. })
             | Operator::Window(Window { input, .. })
             | Operator::Unique(Unique { input, .. })
-            | Operator::LimitWithTies(LimitWithTies { input, .. })
-            | Operator::Fallback(Fallback { rows: input, .. }) => vec![input],
+            | Operator::LimitWithTies(LimitWithTies { input, .. }) => vec![input],
         }
     }
 }

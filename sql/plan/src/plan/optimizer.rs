@@ -4,11 +4,9 @@
 //! bound query → logical plan (lower) → rules (rewrite) → cheapest physical plan (search, join_order, subplans)
 //! ```
 //!
-//! A query over one table usually needs only an access path and skips the logical plan. Every other query gets a plan
-//! for the row executor. If that plan would hold too much in memory, the bound tree runs on the batch executor instead.
-//! Statistics influence only the choice between plans that return the same rows.
+//! A query over one table usually needs only an access path and skips the logical plan. Statistics influence only
+//! the choice between plans that return the same rows.
 
-mod batches;
 mod calls;
 mod composite_keys;
 mod ctes;
@@ -28,7 +26,6 @@ mod system_tables;
 use std::collections::{HashMap, HashSet};
 
 use logical::{ColumnInfo, Id, LogicalSubquery};
-use physical::Physical;
 
 use super::Body;
 use super::access::conjuncts;
@@ -37,37 +34,14 @@ use super::choice::Order;
 use super::cte::CteId;
 use super::estimate::{Estimate, Estimates};
 use super::expression::Expr;
-use super::operator::{Fallback, Operator, SMALL_WORK_MEMORY};
 use super::select::{SelectPlan, Source, conjunction};
 use super::write::InsertSource;
-use crate::context::EvalContext;
 use crate::error::Error;
 
-/// A plan that is expected to hold more bytes in hash tables goes to the batch executor, which can spill.
+/// An input that is expected to take more memory is not materialized where there is a good alternative.
 const HELD_BYTES_MAX: f64 = 8e6;
-/// With more work memory than the default, the bound rises by this many times the excess. The estimate is a sum over
-/// all operators and often too high, and a failed attempt costs little beside the time of the batch executor.
-const HELD_PER_WORK_MEMORY: f64 = 12.0;
 /// The values assumed for a LIMIT and an OFFSET that are parameters.
 const UNKNOWN_LIMIT: f64 = 50.0;
-
-/// The setting `quorate.executor`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Executor {
-    Auto,
-    Rows,
-    Batches,
-}
-
-impl Executor {
-    pub(super) fn of(context: &dyn EvalContext) -> Executor {
-        match context.setting("quorate.executor").as_deref() {
-            Some("rows") => Executor::Rows,
-            Some("batches") => Executor::Batches,
-            _ => Executor::Auto,
-        }
-    }
-}
 
 /// Plans the queries of one statement.
 pub(super) struct Optimizer<'b, 'a> {
@@ -84,8 +58,6 @@ pub(super) struct Optimizer<'b, 'a> {
     effort: usize,
     /// The deepest nesting of `Materialize` operators in the input that is being planned for one.
     materialize_depth: usize,
-    /// The setting, once a query has depended on it.
-    pub(super) executor: Option<Executor>,
     /// The ids of the leaf partitions that a scan was planned for.
     pub(super) scanned_partitions: HashSet<u32>,
 }
@@ -102,7 +74,6 @@ impl<'b, 'a> Optimizer<'b, 'a> {
             last_id: 0,
             effort: 0,
             materialize_depth: 0,
-            executor: None,
             scanned_partitions: HashSet::new(),
         }
     }
@@ -180,40 +151,12 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         self.searched_query(plan, goal).map(drop)
     }
 
-    /// The cheapest plan for the row executor.
-    fn row_plan(&mut self, plan: &SelectPlan, goal: Option<f64>) -> Result<Physical, Error> {
-        let (rel, output) = self.lower_query(plan, &mut lower::Scopes::default())?;
-        let mut rows = self.plan_branch(&logical::Branch { rel, output }, goal, None)?;
-        rows.plan.columns = plan.columns.clone();
-        Ok(rows)
-    }
-
-    /// Chooses the executor and the plan. Returns the result columns, or none if no logical plan was needed.
+    /// Replaces a bound query with its cheapest plan, and returns the result columns.
     fn searched_query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<Vec<Id>, Error> {
-        let executor = *self.executor.get_or_insert_with(|| Executor::of(self.binder.context));
-        let tree = if let Source::Relational(node) = &plan.source { Some(&**node) } else { None };
-        let support = tree.filter(|_| executor != Executor::Rows).map_or(batches::Support::None, batches::support);
-        if support == batches::Support::Full && (executor == Executor::Batches || tree.is_some_and(batches::is_deep)) {
-            plan.estimates.id = self.next_id();
-            return self.for_batches(plan).map(|()| Vec::new());
-        }
-        let Physical { plan: rows, layout, held, .. } = self.row_plan(plan, goal)?;
-        let estimate = rows.estimates.result;
-        let excess = self.binder.context.work_memory().saturating_sub(SMALL_WORK_MEMORY);
-        if support == batches::Support::Full && held > HELD_BYTES_MAX + HELD_PER_WORK_MEMORY * excess as f64 {
-            plan.estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
-            return self.for_batches(plan).map(|()| layout);
-        }
-        if held > 0.0 && support != batches::Support::None {
-            self.for_batches(plan)?;
-            if let Source::Relational(batches) = std::mem::replace(&mut plan.source, Source::OneRow) {
-                plan.estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
-                plan.source = Source::Operator(Box::new(Operator::Fallback(Fallback { rows, batches: *batches })));
-            }
-        } else {
-            *plan = rows;
-        }
-        Ok(layout)
+        let (rel, output) = self.lower_query(plan, &mut lower::Scopes::default())?;
+        let physical = self.plan_branch(&logical::Branch { rel, output }, goal, None)?;
+        *plan = SelectPlan { columns: plan.columns.clone(), ..physical.plan };
+        Ok(physical.layout)
     }
 
     /// Chooses the access path of a query whose stages stay as they are.

@@ -52,7 +52,7 @@ impl Node {
         self.visit_expressions(levels, &mut |expr, levels| expr.collect_references(levels, found));
     }
 
-    /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row: without them the engine
+    /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row: without them the optimizer
     /// can turn the query into a join.
     pub(super) fn take_guards(&mut self) -> Vec<Expr> {
         if self.is_volatile() {
@@ -194,7 +194,7 @@ impl Expr {
         self.refers_beyond(1)
     }
 
-    /// Whether only the relational engine can work it out.
+    /// Whether it needs a tree of relational operators.
     pub fn is_relational(&self) -> bool {
         self.has_subquery() || self.refers_out()
     }

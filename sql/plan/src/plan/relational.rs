@@ -1,9 +1,8 @@
 //! Queries beyond one relation, as a tree of relational operators: joins, grouping sets, windows, set operations, recursion, and subqueries that
 //! refer to the query around them.
 //!
-//! The leaves are plans of one relation ([`Node::Rows`]), which this crate runs itself; everything above them is run by the engine that implements
-//! `quorate_sql::exec::relational::Engine`. A node's rows have its input's columns by position; a join's have the left
-//! side's, then the right side's.
+//! The leaves are plans of one relation ([`Node::Rows`]). The optimizer turns a tree into physical operators. A node's
+//! rows have its input's columns by position; a join's have the left side's, then the right side's.
 //!
 //! A subquery inside an expression sees the row that the expression is evaluated for as its outer row: [`Expr::Outer`] with `levels` 1 names a column
 //! of it. So whatever renumbers an expression's columns has to renumber those in its subqueries too, which [`Expr::map_columns`] does.
@@ -112,7 +111,7 @@ pub enum Node {
         limit: Option<Expr>,
         /// OFFSET.
         offset: Option<Expr>,
-        /// WITH TIES: the columns by which the input is sorted. The batch executor does not support it.
+        /// WITH TIES: the columns by which the input is sorted.
         ties: Vec<usize>,
     },
     /// UNION, INTERSECT, EXCEPT of inputs with the same types.
@@ -137,7 +136,7 @@ pub enum Node {
         /// UNION ALL: rows that were there before count again.
         all: bool,
     },
-    /// A query with [local CTEs](super::cte). Only the row executor runs it.
+    /// A query with [local CTEs](super::cte).
     With {
         /// Each may read the earlier ones.
         ctes: Vec<LocalCte>,
@@ -348,12 +347,6 @@ impl Node {
         found
     }
 
-    /// Whether `test` holds for an operator of the tree or of its subqueries.
-    pub(super) fn contains(&self, test: fn(&Node) -> bool) -> bool {
-        let mut below = |node: &Node| stacker::maybe_grow(256 << 10, 2 << 20, || node.contains(test));
-        test(self) || self.any_subquery(&mut below) || self.inputs().into_iter().any(below)
-    }
-
     /// Moves the tree out, for a caller that puts another in its place.
     pub(super) fn take(&mut self) -> Node {
         std::mem::replace(self, Node::Work { id: usize::MAX, types: Vec::new() })
@@ -424,30 +417,6 @@ impl Node {
     }
 }
 
-impl Subquery {
-    /// For IN in a condition, where NULL is as good as false: whether there is a row that equals what is looked for. `None` for other
-    /// kinds, and when subqueries are looked for.
-    pub fn as_exists(&self) -> Option<Subquery> {
-        let SubqueryKind::In(members) = &self.kind else { return None };
-        let condition = |(place, member): (usize, &Member)| {
-            let mut operand = member.operand.clone();
-            if operand.has_subquery() {
-                return None;
-            }
-            operand.push_away(1, 1);
-            operand.push_out(1);
-            let element = match &member.cast {
-                Some(cast) => Expr::Cast(Box::new((cast.clone(), Expr::Column(place)))),
-                None => Expr::Column(place),
-            };
-            Some(Expr::Binary(Box::new((member.equal.clone(), operand, element))))
-        };
-        let conditions = members.iter().enumerate().map(condition).collect::<Option<_>>()?;
-        let plan = Node::Filter { input: Box::new(self.plan.clone()), conditions };
-        Some(Subquery { kind: SubqueryKind::Exists, plan, ty: Type::Bool })
-    }
-}
-
 impl SubqueryKind {
     /// What IN looks for; nothing for the other kinds.
     pub fn members(&self) -> &[Member] {
@@ -511,7 +480,7 @@ impl SelectPlan {
 }
 
 impl AggregateCall {
-    /// Whether only the relational engine can work it out.
+    /// Whether it needs a tree of relational operators.
     pub(super) fn is_relational(&self) -> bool {
         self.parts().any(Expr::is_relational)
     }

@@ -2,7 +2,7 @@
 //!
 //! The optimizer moves every [`Expr::Call`] of a query into a [`Subplans`](super::operator::Subplans) operator, and
 //! writers evaluate theirs asynchronously. A call has *effects* if it may run a VOLATILE routine: such calls run one
-//! row at a time, and no plan that contains one is ever restarted.
+//! row at a time.
 
 use std::sync::Arc;
 
@@ -108,11 +108,6 @@ pub trait Calls {
     /// Whether it may run a VOLATILE routine.
     fn has_effects(&self) -> bool {
         self.any_call(Callee::has_effects)
-    }
-
-    /// Whether a restart could repeat such a call. Materialized CTEs keep their rows across a restart.
-    fn repeats_effects(&self) -> bool {
-        self.any_call(|it| it.has_effects() && !matches!(it, Callee::Subquery { slots, .. } if slots.is_empty()))
     }
 }
 

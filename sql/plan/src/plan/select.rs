@@ -82,8 +82,9 @@ pub enum Source {
     /// The rows of a query over several relations with FOR UPDATE.
     Locked(Box<LockedRows>),
     /// Several relations, or what else is more than the stages can do. The other parts of the plan do nothing then.
+    /// The optimizer replaces it.
     Relational(Box<Node>),
-    /// An operator of the row executor.
+    /// A physical operator.
     Operator(Box<Operator>),
 }
 
@@ -113,6 +114,13 @@ pub struct SortKey {
     pub descending: bool,
     /// NULLS FIRST.
     pub nulls_first: bool,
+}
+
+impl SortKey {
+    /// ASC NULLS LAST.
+    pub fn ascending(place: usize) -> SortKey {
+        SortKey { place, descending: false, nulls_first: false }
+    }
 }
 
 impl SelectPlan {

@@ -34,7 +34,7 @@ impl AggregateCall {
     }
 }
 
-/// Gives aggregates that depend on an order, and have none of their own, that of a subquery in FROM: the engine keeps none below a grouping.
+/// Gives aggregates that depend on an order, and have none of their own, that of a subquery in FROM.
 fn inherit_order(input: &mut Node, aggregates: &mut [AggregateCall]) {
     if !aggregates.iter().any(AggregateCall::inherits_order) {
         return;

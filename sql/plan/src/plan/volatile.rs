@@ -4,12 +4,10 @@
 //! ties, which depends on its plan and on the order in which rows arrive.
 
 use super::expression::Expr;
-use super::level::AggregateCall;
 use super::operator::{NestedLoop, Operator, Subplans};
 use super::relational::Node;
 use super::select::{SelectPlan, Source};
 use crate::error::Error;
-use crate::types::Type;
 
 impl SelectPlan {
     /// Whether its rows may be different each time.
@@ -41,16 +39,6 @@ impl SelectPlan {
             other => matches!(other, Source::Locked(_)),
         }
     }
-
-    fn has_choice(&self) -> bool {
-        skips_rows(self.limit.as_ref(), self.offset.as_ref())
-            || self.grouping.iter().flat_map(|grouping| &grouping.aggregates).any(AggregateCall::depends_on_order)
-            || match &self.source {
-                Source::Subquery(inner, _) => inner.has_choice(),
-                Source::Relational(node) => node.contains(Node::has_choice),
-                _ => false,
-            }
-    }
 }
 
 /// Whether LIMIT and OFFSET may leave out rows.
@@ -59,24 +47,7 @@ pub(super) fn skips_rows(limit: Option<&Expr>, offset: Option<&Expr>) -> bool {
     limit.is_some() || !offset.is_none_or(is_zero)
 }
 
-impl AggregateCall {
-    /// Whether the order of its input may show in its result, if only by rounding.
-    fn depends_on_order(&self) -> bool {
-        self.function.name.ends_with("_agg") || matches!(self.function.result, Type::Float4 | Type::Float8)
-    }
-}
-
 impl Node {
-    /// Whether the operator itself may return other rows when its input comes in another order.
-    pub(super) fn has_choice(&self) -> bool {
-        match self {
-            Node::Rows(plan) => plan.has_choice(),
-            Node::Limit { limit, offset, .. } => skips_rows(limit.as_ref(), offset.as_ref()),
-            Node::Group { aggregates, .. } => aggregates.iter().any(AggregateCall::depends_on_order),
-            other => matches!(other, Node::Distinct { on: Some(_), .. } | Node::Window { .. }),
-        }
-    }
-
     /// Whether its rows may be different each time.
     pub fn is_volatile(&self) -> bool {
         let own = match self {

@@ -22,19 +22,6 @@ use crate::types::Type;
 const NAMES_MAX: usize = 32;
 
 impl WindowCall {
-    /// Whether only the row executor can evaluate the call. DataFusion lacks EXCLUDE and RANGE offsets, and takes frame
-    /// offsets and the counts of `ntile`, `lag`, `lead` and `nth_value` only as constants.
-    pub fn needs_row_executor(&self) -> bool {
-        let count = match self.function {
-            WindowFunction::Ntile => self.arguments.first(),
-            WindowFunction::Lag | WindowFunction::Lead | WindowFunction::NthValue => self.arguments.get(1),
-            _ => None,
-        };
-        self.frame.exclusion != FrameExclusion::NoOthers
-            || self.frame.offsets().any(|offset| self.frame.unit == FrameUnit::Range || offset.uses_columns())
-            || count.is_some_and(Expr::uses_columns)
-    }
-
     /// Groups the indexes of calls that have the same PARTITION BY and ORDER BY. No group is empty.
     ///
     /// The groups are in the order in which PostgreSQL evaluates windows: keys written later come first, and a window

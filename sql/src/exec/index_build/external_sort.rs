@@ -16,8 +16,8 @@ use quorate_budget::aside;
 use super::sorted_run::{CHUNK_BYTES, CHUNK_RECORDS, SortedRun, run_bytes};
 use crate::error::Error;
 use crate::exec::StatementContext;
-use crate::exec::relational::{Engine, SpillFile, SpillPurpose};
 use crate::plan::target::Record;
+use crate::scratch::{Scratch, SpillFile, SpillPurpose};
 use crate::storage::Placement;
 
 /// The merge reads each run in blocks of this size.
@@ -27,7 +27,7 @@ const HEADER_BYTES: usize = 12;
 
 /// The records of one storage id. After the last one is taken, it is empty and can be used for another pass.
 pub(in crate::exec) struct ExternalSort {
-    engine: Arc<dyn Engine>,
+    scratch: Arc<Scratch>,
     run_bytes: usize,
     runs_max: usize,
     pass: Pass,
@@ -39,7 +39,7 @@ struct Pass {
     run: SortedRun,
     /// Records that have left `run`, and precede all that remain in it.
     taken: std::vec::IntoIter<Record>,
-    file: Option<Box<dyn SpillFile>>,
+    file: Option<SpillFile>,
     spilled: Vec<SpilledRun>,
     state: State,
     longest_record: usize,
@@ -93,8 +93,8 @@ impl Eq for Head {}
 impl ExternalSort {
     /// A sort whose passes have at most `runs_max` runs. With one, it spills nothing.
     pub(in crate::exec) fn new(context: &StatementContext, runs_max: usize) -> ExternalSort {
-        let engine = context.remembered.engine.clone();
-        ExternalSort { engine, run_bytes: run_bytes(), runs_max, pass: Pass::default() }
+        let scratch = context.remembered.scratch.clone();
+        ExternalSort { scratch, run_bytes: run_bytes(), runs_max, pass: Pass::default() }
     }
 
     /// Adds a record. All of a pass must be added before the first is taken.
@@ -121,7 +121,7 @@ impl ExternalSort {
         if pass.state == State::Spilling {
             match pass.run.next_chunk() {
                 None => pass.state = State::Filling,
-                Some(chunk) if pass.append(&*self.engine, &chunk).is_ok() => {}
+                Some(chunk) if pass.append(&self.scratch, &chunk).is_ok() => {}
                 Some(chunk) => (pass.taken, pass.state) = (chunk.into_iter(), State::Full),
             }
         }
@@ -138,9 +138,7 @@ impl ExternalSort {
         let chunk =
             if self.pass.spilled.is_empty() { self.pass.run.next_chunk() } else { aside(|| self.pass.merge())? };
         if chunk.is_none() {
-            let ended = std::mem::take(&mut self.pass);
-            // Deleting a large file takes a while.
-            ended.file.into_iter().for_each(|file| aside(|| drop(file)));
+            self.pass = Pass::default();
         }
         Ok(chunk)
     }
@@ -148,12 +146,12 @@ impl ExternalSort {
 
 impl Pass {
     /// Adds records to the last spilled run.
-    fn append(&mut self, engine: &dyn Engine, records: &[Record]) -> Result<(), Error> {
+    fn append(&mut self, scratch: &Arc<Scratch>, records: &[Record]) -> Result<(), Error> {
         let mut bytes = Vec::with_capacity(records.iter().map(encoded_length).sum());
         records.iter().for_each(|record| encode(record, &mut bytes));
         aside(|| match &mut self.file {
             Some(file) => file.append(&bytes),
-            None => self.file.insert(engine.spill_file(SpillPurpose::BulkLoad)?).append(&bytes),
+            None => self.file.insert(scratch.create_file(SpillPurpose::BulkLoad)?).append(&bytes),
         })?;
         if let Some(run) = self.spilled.last_mut() {
             run.unread.end += bytes.len() as u64;
@@ -164,7 +162,7 @@ impl Pass {
     fn merge(&mut self) -> Result<Option<Vec<Record>>, Error> {
         let Pass { run: newest, taken, file, spilled, state, heads, .. } = self;
         let runs = 0..=spilled.len();
-        let mut next_of = |run: usize| match (spilled.get_mut(run), file.as_deref()) {
+        let mut next_of = |run: usize| match (spilled.get_mut(run), file.as_ref()) {
             (Some(run), Some(file)) => run.next(file),
             (Some(_), None) => Ok(None),
             (None, _) => Ok(taken.next().or_else(|| {
@@ -191,7 +189,7 @@ impl Pass {
 }
 
 impl SpilledRun {
-    fn next(&mut self, file: &dyn SpillFile) -> Result<Option<Record>, Error> {
+    fn next(&mut self, file: &SpillFile) -> Result<Option<Record>, Error> {
         if self.unread.is_empty() {
             return Ok(None);
         }
@@ -252,57 +250,18 @@ fn decode(mut record: Bytes) -> Record {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use crate::exec::Frame;
-    use crate::exec::relational::{NoEngine, RowSource};
-    use crate::plan::relational::Node;
 
     const RUN_BYTES: usize = 4 << 20;
 
-    /// A disk in memory.
-    #[derive(Clone, Default)]
-    struct Disk {
-        capacity: usize,
-        used: Arc<AtomicUsize>,
-        written: Arc<AtomicUsize>,
-    }
-
-    struct File(Disk, Vec<u8>);
-
-    impl Engine for Disk {
-        fn start(&self, node: &Node, run: &Frame<'_>) -> Result<Box<dyn RowSource>, Error> {
-            NoEngine.start(node, run)
-        }
-
-        fn spill_file(&self, _: SpillPurpose) -> Result<Box<dyn SpillFile>, Error> {
-            Ok(Box::new(File(self.clone(), Vec::new())))
-        }
-    }
-
-    impl SpillFile for File {
-        fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
-            let fits = bytes.len().min(self.0.capacity - self.1.len());
-            self.1.extend_from_slice(&bytes[..fits]);
-            self.0.used.fetch_add(fits, Relaxed);
-            self.0.written.fetch_add(fits, Relaxed);
-            if fits == bytes.len() { Ok(()) } else { Err(Error::internal("the disk is full")) }
-        }
-
-        fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Error> {
-            buffer.copy_from_slice(&self.1[offset as usize..][..buffer.len()]);
-            Ok(())
-        }
-    }
-
-    impl Drop for File {
-        fn drop(&mut self) {
-            self.0.used.fetch_sub(self.1.len(), Relaxed);
-        }
+    /// A disk on which a sort may write `capacity` bytes.
+    fn disk(capacity: usize) -> Arc<Scratch> {
+        let scratch = Scratch::new(std::env::temp_dir(), 0);
+        scratch.limit_spill((capacity as u64).saturating_mul(2));
+        scratch
     }
 
     /// About six runs of scattered records, of which a few have the same key, no value, or the `longest` value.
@@ -323,8 +282,8 @@ mod tests {
     }
 
     /// Sorts the records as a build does, checks that each pass returns its own in order, and counts the passes.
-    fn passes(engine: impl Engine + 'static, runs_max: usize, records: &[Record]) -> usize {
-        let mut sort = ExternalSort { engine: Arc::new(engine), run_bytes: RUN_BYTES, runs_max, pass: Pass::default() };
+    fn passes(scratch: Arc<Scratch>, runs_max: usize, records: &[Record]) -> usize {
+        let mut sort = ExternalSort { scratch, run_bytes: RUN_BYTES, runs_max, pass: Pass::default() };
         let (mut passes, mut first) = (0, 0);
         for (at, record) in records.iter().enumerate() {
             sort.push(record.placement, &record.key, &record.value, record.exclusive);
@@ -347,19 +306,17 @@ mod tests {
 
     #[test]
     fn many_runs_leave_in_one_ascending_pass_and_are_spilled_at_most_once() {
-        let (records, disk) = (records(3 * BLOCK_BYTES), Disk { capacity: usize::MAX, ..Disk::default() });
-        assert_eq!(passes(disk.clone(), usize::MAX, &records[..1000]), 1);
-        assert_eq!(disk.written.load(Relaxed), 0, "one run stays in memory");
+        let records = records(3 * BLOCK_BYTES);
+        assert_eq!(passes(disk(0), usize::MAX, &records[..1000]), 1, "one run stays in memory");
+        let disk = disk(records.iter().map(encoded_length).sum());
         assert_eq!(passes(disk.clone(), usize::MAX, &records), 1);
-        let bytes: usize = records.iter().map(encoded_length).sum();
-        assert!((bytes - RUN_BYTES..=bytes).contains(&disk.written.load(Relaxed)));
-        assert_eq!(disk.used.load(Relaxed), 0);
+        assert_eq!(disk.spilled(), 0);
     }
 
     #[test]
     fn a_full_disk_or_a_limit_on_runs_costs_more_passes_and_loses_nothing() {
-        let (short, disk) = (records(0), |capacity| Disk { capacity, ..Disk::default() });
-        let runs = passes(NoEngine, usize::MAX, &short);
+        let short = records(0);
+        let runs = passes(Arc::default(), usize::MAX, &short);
         assert!(runs >= 6, "{runs} runs");
         assert_eq!(passes(disk(usize::MAX), 1, &short), runs);
         assert_eq!(passes(disk(usize::MAX), 2, &short), runs.div_ceil(2));

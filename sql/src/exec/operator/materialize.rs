@@ -3,18 +3,17 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use super::row_table::RowTable;
+use super::disk_table::{DiskTable, Lookup};
+use super::row_table::{RowTable, TableInput};
 use super::{Output, Pulled};
 use crate::error::Error;
 use crate::exec::cte::StatementCtes;
 use crate::exec::reader::Reader;
-use crate::exec::{Frame, SelectStream, memory};
+use crate::exec::spill::{Reservation, SpoolSpace};
+use crate::exec::{Frame, SelectStream};
 use crate::plan::expression::Expr;
 use crate::plan::operator::Materialize;
 use crate::value::Value;
-
-/// An input is given up at this many times `work_memory`. Reading it again for every row is the last resort.
-const WORK_MEMORIES_MAX: usize = 4;
 
 /// The rows that one execution keeps.
 #[derive(Default)]
@@ -22,6 +21,7 @@ pub struct Materialized {
     /// By the id of their operator.
     inputs: Mutex<HashMap<usize, Arc<futures::lock::Mutex<Kept>>>>,
     pub(in crate::exec) ctes: OnceLock<StatementCtes>,
+    pub(in crate::exec) space: OnceLock<Arc<SpoolSpace>>,
 }
 
 impl Materialized {
@@ -36,7 +36,12 @@ pub(super) enum Kept {
     Unread,
     /// A single run does not need the rows to be kept.
     ReadOnce,
-    Table(Arc<RowTable>),
+    Table {
+        rows: Arc<RowTable>,
+        _reservation: Reservation,
+    },
+    Spilled(Arc<DiskTable>),
+    /// The rows of a [`Shared`](crate::plan::operator::Shared) plan did not fit in memory.
     TooLarge,
 }
 
@@ -46,21 +51,13 @@ pub(in crate::exec) enum State {
     Direct(Box<SelectStream>),
     /// With the key, and the next row that has it.
     Kept(Arc<RowTable>, Vec<Value>, Option<usize>),
+    Spilled(Arc<DiskTable>, Lookup),
 }
 
 impl State {
     pub(super) async fn next(&mut self, plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         if let State::Unstarted(hint) = *self {
-            *self = match (table(plan, frame, reader).await?, &plan.direct) {
-                (Some(table), _) => {
-                    let mut key = Vec::new();
-                    Expr::eval_all(&plan.values, &frame.scope(), &[], &mut key)?;
-                    let first = table.find(&key);
-                    State::Kept(table, key, first)
-                }
-                (None, Some(direct)) => State::Direct(Box::new(SelectStream::start(direct, frame, hint)?)),
-                (None, None) => return Err(frame.too_much()),
-            };
+            *self = State::start(plan, hint, frame, reader).await?;
         }
         match (self, &plan.direct) {
             (State::Direct(stream), Some(direct)) => stream.pull(direct, frame, reader, usize::MAX).await,
@@ -72,36 +69,47 @@ impl State {
                 }
                 output.finish().await
             }
+            (State::Spilled(table, lookup), _) => table.next_rows(lookup),
             _ => Ok(None),
+        }
+    }
+
+    async fn start(
+        plan: &Materialize,
+        hint: Option<u64>,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<State, Error> {
+        let kept = frame.materialized.entry(plan.id);
+        // Concurrent runs wait here for the one that reads the input.
+        let mut kept = kept.lock().await;
+        match (&*kept, &plan.direct) {
+            (Kept::Unread, Some(direct)) if !plan.has_choice => {
+                *kept = Kept::ReadOnce;
+                return Ok(State::Direct(Box::new(SelectStream::start(direct, frame, hint)?)));
+            }
+            (Kept::Unread | Kept::ReadOnce, _) => *kept = Box::pin(keep(plan, frame, reader)).await?,
+            _ => {}
+        }
+        let mut key = Vec::new();
+        Expr::eval_all(&plan.values, &frame.scope(), &[], &mut key)?;
+        match &*kept {
+            Kept::Table { rows, .. } => {
+                let first = rows.find(&key);
+                Ok(State::Kept(rows.clone(), key, first))
+            }
+            Kept::Spilled(table) => Ok(State::Spilled(table.clone(), table.find(key))),
+            _ => Err(Error::internal("the rows of a materialization were not kept")),
         }
     }
 }
 
-/// The kept rows; `None` if this run has to read from storage.
-async fn table(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Option<Arc<RowTable>>, Error> {
-    let kept = frame.materialized.entry(plan.id);
-    // Concurrent runs wait here for the one that reads the input.
-    let mut kept = kept.lock().await;
-    match &*kept {
-        Kept::Table(table) => return Ok(Some(table.clone())),
-        Kept::TooLarge => return Ok(None),
-        Kept::Unread if plan.direct.is_some() && !plan.has_choice => {
-            *kept = Kept::ReadOnce;
-            return Ok(None);
-        }
-        Kept::Unread | Kept::ReadOnce => {}
+async fn keep(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Kept, Error> {
+    let mut stream = SelectStream::start(&plan.input, frame, None)?;
+    let (mut input, mut reservation) = (TableInput::new(&plan.keys), Reservation::for_hash_table());
+    if input.read(&mut stream, &plan.input, &mut reservation, frame, reader).await? {
+        let rows = Arc::new(RowTable::new(input.rows, &plan.keys, &frame.scope())?);
+        return Ok(Kept::Table { rows, _reservation: reservation });
     }
-    let (mut stream, mut rows, mut held) = (SelectStream::start(&plan.input, frame, None)?, Vec::new(), 0);
-    while let Some(batch) = stream.pull(&plan.input, frame, reader, usize::MAX).await? {
-        held += memory(&batch);
-        frame.admit(held)?;
-        if held > WORK_MEMORIES_MAX * frame.work_memory && plan.direct.is_some() {
-            *kept = Kept::TooLarge;
-            return Ok(None);
-        }
-        rows.extend(batch);
-    }
-    let table = Arc::new(RowTable::new(rows, &plan.keys, &frame.scope())?);
-    *kept = Kept::Table(table.clone());
-    Ok(Some(table))
+    Ok(Kept::Spilled(Arc::new(DiskTable::new(input.rows, stream, plan, frame, reader).await?)))
 }

@@ -1,14 +1,12 @@
 //! Reads the partitions that pruning leaves: one after another, or merged by a sort order.
 
-use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 use super::Pulled;
 use crate::exec::reader::Reader;
-use crate::exec::select::compare_values;
+use crate::exec::spill::compare_rows;
 use crate::exec::{BATCH_ROWS, Frame, SelectStream};
 use crate::plan::operator::PartitionScan;
-use crate::plan::select::SortKey;
 use crate::value::Row;
 
 /// A partition that has not been read to its end.
@@ -41,12 +39,6 @@ impl Input {
 pub(in crate::exec) struct State {
     hint: Option<u64>,
     inputs: VecDeque<Input>,
-}
-
-fn compare(keys: &[SortKey], a: &Row, b: &Row) -> Ordering {
-    let mut orders =
-        keys.iter().map(|key| compare_values(&a[key.place], &b[key.place], key.descending, key.nulls_first));
-    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }
 
 impl State {
@@ -90,7 +82,8 @@ impl State {
             }
         }
         let mut merged = Vec::new();
-        while let Some(first) = self.inputs.iter_mut().min_by(|a, b| compare(&scan.order, &a.rows[0], &b.rows[0])) {
+        while let Some(first) = self.inputs.iter_mut().min_by(|a, b| compare_rows(&a.rows[0], &b.rows[0], &scan.order))
+        {
             merged.extend(first.rows.pop_front());
             // The next row of that partition may come before those of all others.
             if first.rows.is_empty() || merged.len() >= demand.min(BATCH_ROWS) {

@@ -5,10 +5,61 @@ use std::hint::black_box;
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::exec::key_index::KeyIndex;
+use crate::exec::spill::Reservation;
+use crate::exec::{Frame, Reader, SelectStream, memory};
 use crate::plan::expression::{Expr, Scope};
+use crate::plan::select::SelectPlan;
 use crate::value::{Row, Value};
 
+/// The memory of an index entry besides its key.
+const ENTRY_BYTES: usize = 40;
+
+/// The rows for a [`RowTable`], as far as they have been read.
+pub(super) struct TableInput {
+    pub rows: Vec<Row>,
+    /// The memory that their table will take.
+    pub held: usize,
+    entry_bytes: usize,
+}
+
+impl TableInput {
+    pub(super) fn new(keys: &[Expr]) -> TableInput {
+        TableInput { rows: Vec::new(), held: 0, entry_bytes: ENTRY_BYTES + keys.len() * size_of::<Value>() }
+    }
+
+    /// Adds rows, and returns whether there is memory for more.
+    pub(super) fn add(
+        &mut self,
+        rows: Vec<Row>,
+        reservation: &mut Reservation,
+        frame: &Frame<'_>,
+    ) -> Result<bool, Error> {
+        self.held += memory(&rows) + rows.len() * self.entry_bytes;
+        self.rows.extend(rows);
+        quorate_budget::check()?;
+        Ok(reservation.fits(self.held, frame))
+    }
+
+    /// Reads until memory is full, and returns whether the stream has ended before that.
+    pub(super) async fn read(
+        &mut self,
+        stream: &mut SelectStream,
+        plan: &SelectPlan,
+        reservation: &mut Reservation,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<bool, Error> {
+        while let Some(rows) = stream.pull(plan, frame, reader, usize::MAX).await? {
+            if !self.add(rows, reservation, frame)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
 /// A hash table that keeps its rows in their order. A key with a NULL matches nothing; an empty key matches every row.
+#[derive(Default)]
 pub(in crate::exec) struct RowTable {
     pub rows: Vec<Row>,
     index: KeyIndex,

@@ -6,6 +6,7 @@ use super::materialize::Kept;
 use super::row_table::RowTable;
 use super::{Output, Pulled};
 use crate::exec::reader::Reader;
+use crate::exec::spill::Reservation;
 use crate::exec::{Frame, SelectStream, memory};
 use crate::plan::operator::Shared;
 
@@ -38,21 +39,22 @@ impl State {
     async fn start(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         let kept = frame.materialized.entry(plan.id);
         let mut kept = kept.lock().await;
-        if let Kept::Table(table) = &*kept {
-            *self = State::Kept(table.clone(), 0);
+        if let Kept::Table { rows, .. } = &*kept {
+            *self = State::Kept(rows.clone(), 0);
             return Ok(Some(Vec::new()));
         }
         let (mut stream, mut rows, mut held) = (SelectStream::start(&plan.input, frame, None)?, Vec::new(), 0);
+        let mut reservation = Reservation::for_hash_table();
         while let Some(batch) = stream.pull(&plan.input, frame, reader, usize::MAX).await? {
             held += memory(&batch);
             rows.extend(batch);
-            if matches!(*kept, Kept::TooLarge) || frame.check_memory(held).is_err() {
+            if matches!(*kept, Kept::TooLarge) || !reservation.fits(held, frame) {
                 (*kept, *self) = (Kept::TooLarge, State::Direct(Box::new(stream)));
                 return Ok(Some(rows));
             }
         }
         let table = Arc::new(RowTable::new(rows, &[], &frame.scope())?);
-        (*kept, *self) = (Kept::Table(table.clone()), State::Kept(table, 0));
+        (*kept, *self) = (Kept::Table { rows: table.clone(), _reservation: reservation }, State::Kept(table, 0));
         Ok(Some(Vec::new()))
     }
 }

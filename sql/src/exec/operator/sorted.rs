@@ -1,13 +1,12 @@
 //! Operators over sorted rows: DISTINCT ON, incremental sorting and grouping, and WITH TIES.
 
-use std::sync::Arc;
-
 use super::Pulled;
 use crate::error::{Error, SqlState};
+use crate::exec::frame::WorkTable;
 use crate::exec::reader::Reader;
 use crate::exec::select::row_count;
-use crate::exec::{Frame, SelectStream, memory};
-use crate::plan::expression::Slot;
+use crate::exec::spill::Spool;
+use crate::exec::{Frame, SelectStream};
 use crate::plan::operator as plan;
 use crate::value::{Row, Value};
 
@@ -44,50 +43,70 @@ impl Unique {
     }
 }
 
+/// A segment is long if it takes more than this fraction of the work memory.
+const LONG_SEGMENT_SHARE: usize = 4;
+
+/// A grouping that spills returns its groups in another order. So a chunk is either one segment, or several that are
+/// small enough not to spill.
 pub(in crate::exec) struct Segments {
     /// `None` after its last row.
     input: Option<SelectStream>,
     /// The rows after the last chunk. They have equal keys, and more such rows may follow.
-    tail: Vec<Row>,
-    held: usize,
-    /// The body's run over the current chunk, with its arguments.
-    body: Option<(SelectStream, Vec<Slot>)>,
+    segment: Spool,
+    /// The last of those.
+    last: Option<Row>,
+    /// Rows that were read, and belong to neither.
+    pending: Vec<Row>,
+    chunk: Option<Chunk>,
+}
+
+struct Chunk {
+    rows: Spool,
+    is_one_segment: bool,
+    body: SelectStream,
 }
 
 impl Segments {
     pub(super) fn new(plan: &plan::Segments, frame: &Frame<'_>, hint: Option<u64>) -> Result<Segments, Error> {
         // One more row shows that the last segment has ended.
-        let input = SelectStream::start(&plan.input, frame, hint.map(|rows| rows.saturating_add(1)))?;
-        Ok(Segments { input: Some(input), tail: Vec::new(), held: 0, body: None })
+        let input = Some(SelectStream::start(&plan.input, frame, hint.map(|rows| rows.saturating_add(1)))?);
+        Ok(Segments { input, segment: Spool::new(frame.spool_space()), last: None, pending: Vec::new(), chunk: None })
     }
 
     pub(super) async fn next(&mut self, plan: &plan::Segments, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
-        if let Some((stream, arguments)) = &mut self.body
-            && let Some(rows) = stream.pull(&plan.body, &frame.with(arguments), reader, usize::MAX).await?
-        {
-            return Ok(Some(rows));
+        if let Some(Chunk { rows, is_one_segment, body }) = &mut self.chunk {
+            let mut table = WorkTable { number: plan.work_table, rows, around: *frame };
+            table.around.may_spill = *is_one_segment;
+            if let Some(rows) = body.pull(&plan.body, &table.frame(), reader, usize::MAX).await? {
+                return Ok(Some(rows));
+            }
         }
-        self.body = None;
+        self.chunk = None;
         let Some(input) = &mut self.input else { return Ok(None) };
-        let end = match input.pull(&plan.input, frame, reader, usize::MAX).await? {
-            Some(rows) => {
-                let known = self.tail.len().max(1);
-                self.held += memory(&rows);
-                frame.admit(self.held)?;
-                self.tail.extend(rows);
-                let begins = |place: &usize| !have_equal_keys(&self.tail[place - 1], &self.tail[*place], &plan.keys);
-                (known..self.tail.len()).rfind(begins).unwrap_or(0)
-            }
-            None => {
-                self.input = None;
-                self.tail.len()
-            }
+        let rows = match std::mem::take(&mut self.pending) {
+            pending if pending.is_empty() => input.pull(&plan.input, frame, reader, usize::MAX).await?,
+            pending => Some(pending),
         };
-        if end > 0 {
-            let chunk: Vec<Row> = self.tail.drain(..end).collect();
-            self.held = memory(&self.tail);
-            let arguments = frame.bind([(plan.work_table, Slot::Rows(Arc::new(chunk)))]);
-            self.body = Some((SelectStream::start(&plan.body, &frame.with(&arguments), None)?, arguments));
+        let mut is_one_segment = true;
+        if let Some(mut rows) = rows {
+            let begins = |place: &usize| {
+                let previous = place.checked_sub(1).map_or(self.last.as_ref(), |previous| Some(&rows[previous]));
+                previous.is_some_and(|previous| !have_equal_keys(previous, &rows[*place], &plan.keys))
+            };
+            is_one_segment = self.segment.bytes() > frame.spill_threshold() / LONG_SEGMENT_SHARE;
+            let end = if is_one_segment { (0..rows.len()).find(begins) } else { (0..rows.len()).rfind(begins) };
+            let Some(end) = end else {
+                self.last = rows.last().cloned();
+                return self.segment.extend(rows).map(|()| Some(Vec::new()));
+            };
+            (self.pending, self.last) = (rows.split_off(end), None);
+            self.segment.extend(rows)?;
+        } else {
+            self.input = None;
+        }
+        if !self.segment.is_empty() {
+            let rows = std::mem::replace(&mut self.segment, Spool::new(frame.spool_space()));
+            self.chunk = Some(Chunk { rows, is_one_segment, body: SelectStream::start(&plan.body, frame, None)? });
         }
         Ok(Some(Vec::new()))
     }

@@ -3,7 +3,7 @@
 //! CASE, COALESCE, AND and OR narrow the selection of rows from one operand to the next, so a subquery runs only for the
 //! rows that reach it, and for all of those together.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
@@ -12,18 +12,15 @@ use futures::future::BoxFuture;
 
 use super::Pulled;
 use super::correlated::{BatchSize, Probe, Probes, arguments_of};
+use super::members::Members;
 use crate::error::{Error, SqlState};
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, evaluate, memory};
-use crate::functions::{BinaryFn, logic};
-use crate::plan::access::alike;
 use crate::plan::operator::{Computed, Subplan, SubplanKind, Subplans};
 use crate::value::{Array, Row, Value, row_memory};
 
 /// Results are remembered for later batches until they take this much.
 const CACHE_BYTES_MAX: usize = 1 << 20;
-/// IN searches up to this many rows one by one.
-const UNHASHED_MAX: usize = 8;
 
 pub(in crate::exec) struct State {
     input: SelectStream,
@@ -44,41 +41,6 @@ struct Cache {
 enum Outcome {
     Value(Value),
     Members(Arc<Members>),
-}
-
-/// The rows of an IN subquery.
-struct Members {
-    /// Rows without NULLs, if there are many and their types can be hashed.
-    hashed: HashSet<Row, RandomState>,
-    others: Vec<Row>,
-}
-
-impl Members {
-    fn new(mut rows: Vec<Row>, operands: &[(Computed, BinaryFn)]) -> Members {
-        let is_hashed = rows.len() > UNHASHED_MAX && operands.iter().all(|(_, equal)| alike(&equal.left, &equal.right));
-        let hashed = rows.extract_if(.., |row| is_hashed && !row.iter().any(Value::is_null)).collect();
-        Members { hashed, others: rows }
-    }
-
-    fn contains(&self, values: &Row, operands: &[(Computed, BinaryFn)], frame: &Frame<'_>) -> Result<Value, Error> {
-        if self.hashed.contains(values) {
-            return Ok(Value::Bool(true));
-        }
-        let has_null = values.iter().any(Value::is_null);
-        let mut result = Some(false);
-        for row in self.others.iter().chain(self.hashed.iter().take_while(|_| has_null)) {
-            let mut equal = Some(true);
-            for ((value, member), (_, operator)) in values.iter().zip(row).zip(operands) {
-                equal = logic::and(equal, operator.call(&frame.context, value, member)?.as_bool()?);
-            }
-            result = logic::or(result, equal);
-            // With a NULL operand no row can be equal, so the first unknown decides.
-            if result == Some(true) || (has_null && result.is_none()) {
-                break;
-            }
-        }
-        Ok(result.into())
-    }
 }
 
 impl State {
@@ -259,19 +221,22 @@ impl Evaluator<'_> {
             SubplanKind::Array(_) => (&[][..], None),
         };
         let tuples = self.tuples(operands.iter().map(|(operand, _)| operand).collect(), selected, reader).await?;
-        let answer = |outcome: &Outcome, place: usize| match outcome {
-            Outcome::Value(value) => Ok(value.clone()),
-            Outcome::Members(members) => members.contains(&tuples[place], operands, frame),
+        let answer = |outcome: &Outcome, places: &[usize], results: &mut [Value]| match outcome {
+            Outcome::Value(value) => {
+                places.iter().for_each(|place| results[*place] = value.clone());
+                Ok(())
+            }
+            Outcome::Members(members) => members.test(&tuples, places, results, operands, frame),
         };
         let (mut results, mut missing) = (vec![Value::Null; selected.len()], Vec::new());
-        for (place, row) in selected.iter().enumerate() {
+        // All rows share the result of an uncorrelated subquery, so one that has spilled is read once for them.
+        let step = if query.arguments.is_empty() { selected.len() } else { 1 };
+        for places in Vec::from_iter(0..selected.len()).chunks(step) {
             let is_known = query.is_repeatable && !self.cache.results.is_empty();
-            match is_known
-                .then(|| self.cache.results.get(&(subplan.id, arguments_of(query, &self.rows[*row]))))
-                .flatten()
-            {
-                Some(outcome) => results[place] = answer(outcome, place)?,
-                None => missing.push(place),
+            let key = || (subplan.id, arguments_of(query, &self.rows[selected[places[0]]]));
+            match is_known.then(|| self.cache.results.get(&key())).flatten() {
+                Some(outcome) => answer(outcome, places, &mut results)?,
+                None => missing.extend_from_slice(places),
             }
         }
         let outer: Vec<&[Value]> = missing.iter().map(|place| &self.rows[selected[*place]][..]).collect();
@@ -281,9 +246,7 @@ impl Evaluator<'_> {
         missing.into_iter().zip(probes.places).for_each(|(place, probe)| users[probe].push(place));
         for (probe, users) in probes.probes.into_iter().zip(users) {
             let (outcome, bytes) = outcome(probe, subplan, frame, reader).await?;
-            for place in &users {
-                results[*place] = answer(&outcome, *place)?;
-            }
+            answer(&outcome, &users, &mut results)?;
             if query.is_repeatable && (query.arguments.is_empty() || self.cache.bytes + bytes < CACHE_BYTES_MAX) {
                 let arguments = arguments_of(query, &self.rows[selected[users[0]]]);
                 self.cache.bytes += if arguments.is_empty() { 0 } else { bytes + row_memory(&arguments) };
@@ -301,25 +264,29 @@ async fn outcome(
     frame: &Frame<'_>,
     reader: &mut Reader<'_>,
 ) -> Result<(Outcome, usize), Error> {
+    if let SubplanKind::In(operands) = &subplan.kind {
+        let members = Members::read(probe, &subplan.query, operands, frame, reader).await?;
+        let bytes = members.bytes;
+        return Ok((Outcome::Members(Arc::new(members)), bytes));
+    }
     let mut rows = std::mem::take(&mut probe.rows);
     let mut bytes = memory(&rows);
     while let Some(more) = probe.more(&subplan.query, frame, reader).await? {
         bytes += memory(&more);
-        frame.admit(bytes)?;
+        quorate_budget::check()?;
         rows.extend(more);
     }
     let value = match &subplan.kind {
         SubplanKind::Exists => Value::Bool(!rows.is_empty()),
-        SubplanKind::Scalar if rows.len() > 1 => {
-            let message = "more than one row returned by a subquery used as an expression";
-            return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
-        }
-        SubplanKind::Scalar => rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null),
         SubplanKind::Array(element) => Value::Array(Arc::new(Array::new(
             element.clone(),
             rows.into_iter().filter_map(|mut row| row.pop()).collect(),
         ))),
-        SubplanKind::In(operands) => return Ok((Outcome::Members(Arc::new(Members::new(rows, operands))), bytes)),
+        _ if rows.len() > 1 => {
+            let message = "more than one row returned by a subquery used as an expression";
+            return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+        }
+        _ => rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null),
     };
     Ok((Outcome::Value(value), bytes))
 }

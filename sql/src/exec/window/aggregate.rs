@@ -6,75 +6,92 @@
 
 use std::ops::Range;
 
+use super::check_limits;
 use super::frame::FrameRows;
-use super::{KeyedRow, check_limits};
+use super::partition::Partition;
 use crate::error::Error;
 use crate::functions::{Accumulator, AggregateSig};
-use crate::plan::expression::Scope;
+use crate::plan::expression::{Expr, Scope};
 use crate::plan::level::WindowCall;
-use crate::plan::relational::FrameExclusion;
-use crate::value::{Row, Value};
+use crate::plan::relational::{FrameBound, FrameExclusion};
+use crate::value::{Row, Value, row_memory};
 
 /// Up to this many rows, recomputing is faster than merging states.
 const SHORT_FRAME: usize = 16;
 /// The number of rows that are added between two checks for an interrupt.
 const CHECK_INTERVAL: usize = 256;
+/// The arguments of this many consecutive rows are cached, each up to this size.
+const CACHED_ROWS: usize = 1024;
+const CACHED_ROW_BYTES: usize = 1024;
 
-pub(super) struct FrameAggregate<'a> {
-    inputs: Inputs<'a>,
+pub(super) struct FrameAggregate {
     /// The rows before the excluded ones; without EXCLUDE, the whole frame.
     before: Queue,
-    /// The rows after the excluded ones.
-    after: Queue,
+    /// With EXCLUDE: the rows after the excluded ones.
+    after: Option<Queue>,
+    /// By row number modulo its length. It has one entry if each row is added only once.
+    cache: Vec<Arguments>,
+    previous: Option<(FrameRows, Value)>,
 }
 
-impl<'a> FrameAggregate<'a> {
-    pub(super) fn new(
-        function: &'a AggregateSig,
-        call: &'a WindowCall,
-        rows: &'a [KeyedRow],
-        scope: &'a Scope<'a>,
-    ) -> FrameAggregate<'a> {
-        let inputs = Inputs { function, call, rows, scope, evaluated: vec![Input::Pending; rows.len()] };
-        FrameAggregate { inputs, before: Queue::new(function), after: Queue::new(function) }
+#[derive(Clone, Default)]
+struct Arguments {
+    row: Option<usize>,
+    passes_filter: bool,
+    values: Row,
+}
+
+impl FrameAggregate {
+    pub(super) fn new(function: &AggregateSig, call: &WindowCall, rows: usize) -> FrameAggregate {
+        let after = (call.frame.exclusion != FrameExclusion::NoOthers).then(|| Queue::new(function));
+        let only_grows = after.is_none() && matches!(call.frame.start, FrameBound::Start);
+        let cache = vec![Arguments::default(); if only_grows { 1 } else { rows.min(CACHED_ROWS) }];
+        FrameAggregate { before: Queue::new(function), after, cache, previous: None }
     }
 
     /// The result for a frame, neither end of which may lie before that of the previous frame.
-    pub(super) fn over(&mut self, frame: &FrameRows) -> Result<Value, Error> {
-        let FrameAggregate { inputs, before, after } = self;
-        let [first, current, last] = frame.0.clone();
-        if inputs.call.frame.exclusion == FrameExclusion::NoOthers {
-            before.advance(first, inputs)?;
-            return before.finish(inputs.function);
+    pub(super) fn over(
+        &mut self,
+        frame: FrameRows,
+        function: &AggregateSig,
+        call: &WindowCall,
+        partition: &mut Partition,
+        scope: &Scope<'_>,
+    ) -> Result<Value, Error> {
+        if let Some((_, value)) = self.previous.as_ref().filter(|(known, _)| *known == frame) {
+            return Ok(value.clone());
         }
-        let mut state = inputs.function.new_state();
-        if inputs.function.merges_exactly() {
-            before.advance(first, inputs)?;
-            before.merge_into(&mut *state)?;
-            inputs.add(current, &mut *state)?;
-            after.advance(last, inputs)?;
-            after.merge_into(&mut *state)?;
+        self.previous = None;
+        let inputs = &mut Inputs { function, call, partition, scope, cache: &mut self.cache };
+        let (before, [first, current, last]) = (&mut self.before, frame.0.clone());
+        let value = if let Some(after) = &mut self.after {
+            let mut state = function.new_state();
+            if function.merges_exactly() {
+                before.advance(first, inputs)?;
+                before.merge_into(&mut *state)?;
+                inputs.add(current, &mut *state)?;
+                after.advance(last, inputs)?;
+                after.merge_into(&mut *state)?;
+            } else {
+                [first, current, last].into_iter().try_for_each(|rows| inputs.add(rows, &mut *state))?;
+            }
+            state.finish()?
         } else {
-            [first, current, last].into_iter().try_for_each(|rows| inputs.add(rows, &mut *state))?;
-        }
-        state.finish()
+            before.advance(first, inputs)?;
+            before.finish(function)?
+        };
+        self.previous = Some((frame, value.clone()));
+        Ok(value)
     }
 }
 
-#[derive(Clone)]
-enum Input {
-    Pending,
-    FilteredOut,
-    Arguments(Row),
-}
-
-/// The arguments of each row, evaluated when the row first enters a frame.
+/// The arguments of the rows of a partition.
 struct Inputs<'a> {
     function: &'a AggregateSig,
     call: &'a WindowCall,
-    rows: &'a [KeyedRow],
+    partition: &'a mut Partition,
     scope: &'a Scope<'a>,
-    evaluated: Vec<Input>,
+    cache: &'a mut [Arguments],
 }
 
 impl Inputs<'_> {
@@ -84,24 +101,25 @@ impl Inputs<'_> {
             if n.is_multiple_of(CHECK_INTERVAL) {
                 check_limits()?;
             }
-            if matches!(self.evaluated[n], Input::Pending) {
-                self.evaluated[n] = self.evaluate(&self.rows[n].row)?;
+            let arguments = &mut self.cache[n % self.cache.len()];
+            if arguments.row != Some(n) {
+                let (row, filter) = (self.partition.row(n)?, self.call.filter.as_ref());
+                arguments.passes_filter = filter.map_or(Ok(true), |filter| filter.holds(self.scope, row))?;
+                arguments.values.clear();
+                if arguments.passes_filter {
+                    Expr::eval_all(&self.call.arguments, self.scope, row, &mut arguments.values)?;
+                }
+                arguments.row = (row_memory(&arguments.values) <= CACHED_ROW_BYTES).then_some(n);
             }
-            if let Input::Arguments(arguments) = &self.evaluated[n] {
-                state.update(arguments)?;
+            if arguments.passes_filter {
+                state.update(&arguments.values)?;
+            }
+            if arguments.row.is_none() {
+                arguments.values.clear();
+                check_limits()?;
             }
         }
         Ok(())
-    }
-
-    fn evaluate(&self, row: &[Value]) -> Result<Input, Error> {
-        if let Some(filter) = &self.call.filter
-            && !filter.holds(self.scope, row)?
-        {
-            return Ok(Input::FilteredOut);
-        }
-        let arguments = self.call.arguments.iter().map(|argument| argument.eval(self.scope, row));
-        arguments.collect::<Result<_, _>>().map(Input::Arguments)
     }
 }
 

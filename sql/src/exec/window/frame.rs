@@ -5,10 +5,10 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use super::partition::{Partition, Position};
 use super::range::compare_with_bound;
-use super::{Partition, Position};
 use crate::error::{Error, SqlState};
-use crate::exec::select::compare_values;
+use crate::exec::spill::compare_values;
 use crate::plan::expression::Scope;
 use crate::plan::level::WindowCall;
 use crate::plan::relational::{Frame, FrameBound, FrameExclusion, FrameUnit};
@@ -21,6 +21,7 @@ pub(super) struct Offsets {
 }
 
 impl Offsets {
+    /// Fails with 22004 and 22013 for a NULL or negative offset.
     pub(super) fn evaluate(frame: &Frame, scope: &Scope<'_>) -> Result<Offsets, Error> {
         let evaluate = |bound: &FrameBound, which: &str| {
             let Some(offset) = bound.offset() else { return Ok(Value::Null) };
@@ -55,96 +56,114 @@ impl FrameRows {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Edge {
-    /// The first row of the frame.
-    Start,
-    /// The first row after the frame.
-    End,
-}
-
 /// The frame of one call as it moves through a partition.
-pub(super) struct FrameCursor<'a> {
-    partition: Partition<'a>,
-    call: &'a WindowCall,
-    offsets: &'a Offsets,
-    scope: &'a Scope<'a>,
-    start: usize,
-    end: usize,
+#[derive(Default)]
+pub(super) struct FrameCursor {
+    /// At the first row of the frame.
+    start: Edge,
+    /// At the first row after the frame.
+    end: Edge,
 }
 
-impl<'a> FrameCursor<'a> {
-    pub(super) fn new(
-        partition: Partition<'a>,
-        call: &'a WindowCall,
-        offsets: &'a Offsets,
-        scope: &'a Scope<'a>,
-    ) -> FrameCursor<'a> {
-        FrameCursor { partition, call, offsets, scope, start: 0, end: 0 }
-    }
+#[derive(Default)]
+struct Edge {
+    row: usize,
+    /// The peer group that begins at `row`, if the edge moves by groups.
+    group: usize,
+}
 
+/// The definition of one edge.
+struct Bound<'a> {
+    bound: &'a FrameBound,
+    offset: &'a Value,
+    is_end: bool,
+}
+
+impl FrameCursor {
     /// The frame of a row, which must not come before the row of the previous call.
-    pub(super) fn advance(&mut self, at: Position) -> Result<FrameRows, Error> {
-        (self.start, self.end) = (self.find(Edge::Start, at)?, self.find(Edge::End, at)?);
-        let (start, end) = (self.start, self.end.max(self.start));
-        let exclusion = self.call.frame.exclusion;
+    pub(super) fn advance(
+        &mut self,
+        at: &Position,
+        call: &WindowCall,
+        offsets: &Offsets,
+        partition: &mut Partition,
+        scope: &Scope<'_>,
+    ) -> Result<FrameRows, Error> {
+        let start = Bound { bound: &call.frame.start, offset: &offsets.start, is_end: false };
+        self.start.advance(&start, at, call, partition, scope)?;
+        let end = Bound { bound: &call.frame.end, offset: &offsets.end, is_end: true };
+        self.end.advance(&end, at, call, partition, scope)?;
+        let (start, end) = (self.start.row, self.end.row.max(self.start.row));
+        let exclusion = call.frame.exclusion;
         let excluded = match exclusion {
             FrameExclusion::NoOthers => return Ok(FrameRows([start..end, 0..0, 0..0])),
             FrameExclusion::CurrentRow => at.row..at.row + 1,
-            FrameExclusion::Group | FrameExclusion::Ties => self.partition.peers[at.group].clone(),
+            FrameExclusion::Group | FrameExclusion::Ties => at.peers.clone(),
         };
         let keeps_current = exclusion == FrameExclusion::Ties && (start..end).contains(&at.row);
         let current = if keeps_current { at.row..at.row + 1 } else { 0..0 };
         Ok(FrameRows([start..excluded.start.clamp(start, end), current, excluded.end.clamp(start, end)..end]))
     }
+}
 
-    fn find(&self, edge: Edge, at: Position) -> Result<usize, Error> {
-        let Partition { rows, peers } = self.partition;
-        let frame = &self.call.frame;
-        let (bound, offset) = match edge {
-            Edge::Start => (&frame.start, &self.offsets.start),
-            Edge::End => (&frame.end, &self.offsets.end),
+impl Edge {
+    fn advance(
+        &mut self,
+        bound: &Bound<'_>,
+        at: &Position,
+        call: &WindowCall,
+        partition: &mut Partition,
+        scope: &Scope<'_>,
+    ) -> Result<(), Error> {
+        let unit = call.frame.unit;
+        let distance = bound.offset.as_i64().map_or(0, |distance| usize::try_from(distance).unwrap_or(usize::MAX));
+        let current = usize::from(bound.is_end) + if unit == FrameUnit::Rows { at.row } else { at.group };
+        let target = match bound.bound {
+            FrameBound::Start => 0,
+            FrameBound::End => usize::MAX,
+            _ if unit == FrameUnit::Range && !bound.offset.is_null() => {
+                return self.advance_by_value(bound, at, call, partition, scope);
+            }
+            FrameBound::Preceding(_) => current.saturating_sub(distance),
+            FrameBound::Current | FrameBound::Following(_) => current.saturating_add(distance),
         };
-        let preceding = match bound {
-            FrameBound::Start => return Ok(0),
-            FrameBound::End => return Ok(rows.len()),
-            FrameBound::Preceding(_) => true,
-            FrameBound::Current | FrameBound::Following(_) => false,
-        };
-        if frame.unit == FrameUnit::Range && !offset.is_null() {
-            return self.find_by_value(edge, at, offset, preceding);
+        if unit == FrameUnit::Rows || target >= partition.len() {
+            self.row = target.min(partition.len());
+            return Ok(());
         }
-        let distance = offset.as_i64().map_or(0, |distance| usize::try_from(distance).unwrap_or(usize::MAX));
-        let current = if frame.unit == FrameUnit::Rows { at.row } else { at.group };
-        let current = current + usize::from(edge == Edge::End);
-        let target = if preceding { current.saturating_sub(distance) } else { current.saturating_add(distance) };
-        Ok(match frame.unit {
-            FrameUnit::Rows => target.min(rows.len()),
-            FrameUnit::Range | FrameUnit::Groups => peers.get(target).map_or(rows.len(), |peers| peers.start),
-        })
+        while self.group < target && self.row < partition.len() {
+            (self.group, self.row) = (self.group + 1, partition.group_end(self.row));
+        }
+        Ok(())
     }
 
-    /// Finds an edge of a RANGE frame with an offset. NULLs are in range of each other and of nothing else.
-    fn find_by_value(&self, edge: Edge, at: Position, offset: &Value, preceding: bool) -> Result<usize, Error> {
-        let [(_, _, descending, nulls_first)] = self.call.order_by[..] else {
+    /// For a RANGE frame with an offset. NULLs are in range of each other and of nothing else.
+    fn advance_by_value(
+        &mut self,
+        bound: &Bound<'_>,
+        at: &Position,
+        call: &WindowCall,
+        partition: &mut Partition,
+        scope: &Scope<'_>,
+    ) -> Result<(), Error> {
+        let [(_, _, descending, nulls_first)] = call.order_by[..] else {
             return Err(Error::internal("a RANGE frame with an offset does not have one sort key"));
         };
-        let rows = self.partition.rows;
-        let key = |row: usize| &rows[row].keys[self.call.partition_by.len()];
-        let current = key(at.row);
-        let mut row = if edge == Edge::Start { self.start } else { self.end };
-        while row < rows.len() {
-            let order = if key(row).is_null() || current.is_null() {
-                compare_values(key(row), current, descending, nulls_first)
+        let subtract = matches!(bound.bound, FrameBound::Preceding(_)) != descending;
+        let current = partition.key(at.row, call.partition_by.len())?.clone();
+        while self.row < partition.len() {
+            let key = partition.key(self.row, call.partition_by.len())?;
+            let order = if key.is_null() || current.is_null() {
+                compare_values(key, &current, descending, nulls_first)
             } else {
-                let order = compare_with_bound(key(row), current, offset, preceding != descending, self.scope)?;
+                let order = compare_with_bound(key, &current, bound.offset, subtract, scope)?;
                 if descending { order.reverse() } else { order }
             };
-            if order == Ordering::Greater || (order == Ordering::Equal && edge == Edge::Start) {
+            if order == Ordering::Greater || (order == Ordering::Equal && !bound.is_end) {
                 break;
             }
-            row += 1;
+            self.row += 1;
         }
-        Ok(row)
+        Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! The built-in types whose values are a [`Datum`](crate::value::Datum) and not a variant of `Value`.
 //!
 //! To add one: list it here, implement `Datum` and [`Encoding`](crate::extended::Encoding) for its values, and register
-//! its codec in [`crate::extended`]. Keys, rows, arrays, both executors and COPY then work without further changes.
+//! its codec in [`crate::extended`]. Keys, rows, arrays, the executor and COPY then work without further changes.
 
 use super::{Category, Type};
 

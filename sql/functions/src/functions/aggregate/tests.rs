@@ -121,13 +121,3 @@ fn count_of_rows_takes_no_argument() {
     }
     assert_eq!(rows.finish(), Ok(Value::Int64(3)));
 }
-
-#[test]
-fn distinct_rows_are_seen_once() {
-    let mut seen = Seen::default();
-    assert!(seen.insert(&[Value::Int32(1)]));
-    assert!(!seen.insert(&[Value::Int32(1)]));
-    assert!(seen.insert(&[Value::Null]));
-    assert!(!seen.insert(&[Value::Null]));
-    assert!(seen.memory() > 0);
-}

@@ -81,8 +81,6 @@ pub(super) struct Describer<'a> {
     pub chunks: HashMap<usize, Described>,
     /// By argument: the columns of a recursive query's work table.
     pub work_tables: HashMap<usize, Vec<Field>>,
-    /// The rows of the enclosing queries in a tree of the batch executor, innermost last.
-    pub outer: Vec<Vec<Field>>,
     /// The subplans of the expressions shown since a node last [adopted](Describer::adopt) them.
     pub subplans: Vec<Child>,
     /// The CTEs of the statement whose references have been shown.
@@ -110,7 +108,6 @@ pub(super) fn statement(
             arguments: HashMap::new(),
             chunks: HashMap::new(),
             work_tables: HashMap::new(),
-            outer: Vec::new(),
             subplans: Vec::new(),
             referenced_ctes: Vec::new(),
             cte_scans: HashMap::new(),
@@ -243,8 +240,9 @@ impl Describer<'_> {
         };
         if let Some(grouping) = &plan.grouping {
             let keys: Vec<_> = grouping.keys.iter().zip(&grouping.types).collect();
+            let sets = grouping.sets.as_ref().map(Vec::len);
             let groups = if keys.is_empty() { 1.0 } else { source.rows.min(GROUPS) };
-            (node, row) = self.group((node, row), &keys, &grouping.aggregates, None, &grouping.groupings);
+            (node, row) = self.group((node, row), &keys, &grouping.aggregates, sets, &grouping.groupings);
             node = stage(self, node, Stage::Group, blocking(groups));
             self.filter(&mut node, conditions(&grouping.having), &row);
         }
@@ -342,15 +340,7 @@ impl Describer<'_> {
                 node.detail("Locks", locks.collect::<Vec<_>>().join(", "));
                 (node, row)
             }
-            Source::Relational(tree) => {
-                let (mut node, row) = self.batch_tree(tree);
-                if !node.is_batch {
-                    node = PlanNode { is_batch: true, estimate: node.estimate, ..PlanNode::new("Result", "Result") }
-                        .over([node]);
-                }
-                node.details.push("Executor: batches".to_owned());
-                (node, detached(row))
-            }
+            Source::Relational(_) => unreachable!("the optimizer replaces every bound tree"),
             Source::Operator(operator) => self.operator(operator, plan),
         };
         self.filter(&mut node, conditions(&plan.filter), &row);

@@ -5,7 +5,7 @@ use super::describe::{Describer, Field, direction, name_at};
 use crate::format::{FormatSettings, to_text};
 use crate::plan::expression::{Expr, Special};
 use crate::plan::level::{AggregateCall, WindowCall};
-use crate::plan::relational::{Subquery, SubqueryKind, WindowFunction};
+use crate::plan::relational::WindowFunction;
 use crate::plan::routine_call::Callee;
 use crate::types::Type;
 use crate::value::Value;
@@ -61,11 +61,8 @@ impl Describer<'_> {
             Expr::Element(_) => "(element)".to_owned(),
             Expr::Grouping(keys) => format!("GROUPING({})", self.list(keys, ", ", row)),
             Expr::Series(series) => format!("generate_series({})", self.list([&series.start, &series.stop], ", ", row)),
-            Expr::Outer { levels, place } => {
-                let outer = self.outer.len().checked_sub(*levels).and_then(|level| self.outer.get(level));
-                name_at(outer.map_or(&[], Vec::as_slice), *place)
-            }
-            Expr::Subquery(subquery) => self.subquery(subquery, row),
+            Expr::Outer { .. } => "(outer column)".to_owned(),
+            Expr::Subquery(_) => "(subquery)".to_owned(),
             Expr::Unary(unary) => format!("{}{}", unary.0.op.symbol(), self.show(&unary.1, row)),
             Expr::Binary(binary) => {
                 format!("({} {} {})", self.show(&binary.1, row), binary.0.op.symbol(), self.show(&binary.2, row))
@@ -125,19 +122,6 @@ impl Describer<'_> {
     ) -> String {
         let branches: Vec<String> = branches.map(|branch| self.list(branch, " THEN ", row)).collect();
         format!(" WHEN {} ELSE {} END", branches.join(" WHEN "), self.show(otherwise, row))
-    }
-
-    fn subquery(&mut self, subquery: &Subquery, row: &[Field]) -> String {
-        let name = self.subplan(|this| this.batch_subquery(&subquery.plan, row).0);
-        match &subquery.kind {
-            SubqueryKind::Scalar => format!("({name})"),
-            SubqueryKind::Exists => format!("EXISTS ({name})"),
-            SubqueryKind::Array(_) => format!("ARRAY({name})"),
-            SubqueryKind::In(members) => {
-                let operands: Vec<String> = members.iter().map(|member| self.show(&member.operand, row)).collect();
-                membership(&operands, &name)
-            }
-        }
     }
 
     pub(super) fn aggregate(&mut self, call: &AggregateCall, row: &[Field]) -> String {

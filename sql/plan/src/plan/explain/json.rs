@@ -32,10 +32,11 @@ impl Serialize for Json {
 
 pub(super) fn render(root: &PlanNode, explanation: &Explanation, measurements: Option<&Measurements>) -> String {
     let mut fields = vec![("Plan", object(root, None, explanation.options))];
-    if let Some(Measurements { reads, .. }) = measurements {
+    if let Some(Measurements { reads, spilled, .. }) = measurements {
         fields.push(("Rows Read", reads.rows.into()));
         fields.push(("Round Trips", reads.round_trips.into()));
         fields.push(("Replica Sets", Vec::from_iter(reads.replica_sets.iter().copied()).into()));
+        fields.extend((*spilled > 0).then(|| ("Spilled Bytes", (*spilled).into())));
     }
     if explanation.options.summary {
         fields.push(("Planning Time", rounded(milliseconds(explanation.planning_time), 3)));
@@ -51,7 +52,7 @@ fn object(node: &PlanNode, as_child: Option<&Child>, options: ExplainOptions) ->
         fields.extend(child.name.as_deref().map(|name| ("Subplan Name", name.into())));
     }
     fields.push(("Description", node.title.as_str().into()));
-    fields.push(("Executor", if node.is_batch { "batches" } else { "rows" }.into()));
+    fields.push(("Executor", "rows".into()));
     if options.costs {
         let (startup, total) = node.costs();
         fields.extend([("Startup Cost", rounded(startup, 2)), ("Total Cost", rounded(total, 2))]);

@@ -17,6 +17,8 @@ pub struct Measurements {
     pub reads: ReadCounters,
     /// The rows that the statement returned.
     pub rows: u64,
+    /// The bytes that its operators wrote to temporary files.
+    pub spilled: u64,
     pub time: Duration,
 }
 

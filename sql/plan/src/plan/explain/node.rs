@@ -18,13 +18,12 @@ pub(super) struct PlanNode {
     pub estimate: Estimate,
     /// Bytes per row.
     pub width: usize,
-    /// `None` without ANALYZE, and for operators inside the batch executor.
+    /// `None` without ANALYZE.
     pub actual: Option<Actual>,
     /// The table access that it stands for, by its number in the statement.
     pub scan: Option<usize>,
     /// It finds its rows by a key that comes from an outer row.
     pub is_lookup: bool,
-    pub is_batch: bool,
     pub children: Vec<Child>,
 }
 
@@ -73,7 +72,6 @@ impl PlanNode {
             actual: None,
             scan: None,
             is_lookup: false,
-            is_batch: false,
             children: Vec::new(),
         }
     }

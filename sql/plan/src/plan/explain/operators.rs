@@ -1,4 +1,4 @@
-//! The nodes of the row executor's operators, and of the subplans in their expressions.
+//! The nodes of the physical operators, and of the subplans in their expressions.
 
 use super::deeper;
 use super::describe::{Described, Describer, Field, detached, name_at, own_columns};
@@ -7,10 +7,10 @@ use crate::plan::expression::Expr;
 use crate::plan::join_filter::{column_of, reaches_scan};
 use crate::plan::level::WindowCall;
 use crate::plan::operator::{
-    Computed, Correlated, Fallback, HashJoin, JoinSide, JoinType, Materialize, NestedLoop, Operator, Segments, Subplan,
+    Computed, Correlated, HashJoin, JoinSide, JoinType, Materialize, NestedLoop, Operator, Segments, Subplan,
     SubplanKind,
 };
-use crate::plan::relational::{Node, SetKind};
+use crate::plan::relational::SetKind;
 use crate::plan::select::{SelectPlan, Source};
 
 fn join(node_type: &'static str, method: &str, join_type: JoinType) -> PlanNode {
@@ -72,7 +72,6 @@ impl Describer<'_> {
                 (node, row)
             }
             Operator::Segments(segments) => self.segments(segments),
-            Operator::Fallback(fallback) => self.fallback(fallback),
             Operator::Subplans(subplans) => {
                 let (input, mut row) = self.select(&subplans.input);
                 let values: Vec<String> = subplans.values.iter().map(|value| self.computed(value, &row)).collect();
@@ -212,23 +211,6 @@ impl Describer<'_> {
         }
         node.line(format!("Presorted Key: {}", keys.join(", ")), "Presorted Key", keys);
         (node, row)
-    }
-
-    fn fallback(&mut self, plan: &Fallback) -> Described {
-        let (mut node, row) = self.select(&plan.rows);
-        let note = match self.has_run(&plan.batches) {
-            true => "rows ran out of memory, and batches started again",
-            false => "rows, or batches if memory runs out",
-        };
-        node.labelled("Executor", "Fallback", note);
-        (node, row)
-    }
-
-    fn has_run(&self, tree: &Node) -> bool {
-        match tree {
-            Node::Rows(plan) => self.actuals(plan.estimates.id).is_some_and(|actuals| actuals.loops > 0),
-            _ => tree.inputs().into_iter().any(|input| deeper(|| self.has_run(input))),
-        }
     }
 
     /// An expression with subplans.

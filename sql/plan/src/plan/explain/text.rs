@@ -13,6 +13,8 @@ pub(super) fn render(root: &PlanNode, explanation: &Explanation, measurements: O
         let sets = reads.replica_sets.len();
         format!("Storage Reads: rows={} round trips={} replica sets={sets}", reads.rows, reads.round_trips)
     }));
+    let spilled = measurements.map(|measured| measured.spilled).filter(|bytes| *bytes > 0);
+    lines.extend(spilled.map(|bytes| format!("Spilled: {} kB", bytes.div_ceil(1024))));
     if explanation.options.summary {
         lines.push(format!("Planning Time: {:.3} ms", milliseconds(explanation.planning_time)));
         lines.extend(measurements.map(|measured| format!("Execution Time: {:.3} ms", milliseconds(measured.time))));

@@ -10,16 +10,16 @@ use super::physical::{Physical, ROW};
 use super::search::Need;
 use crate::error::Error;
 use crate::plan::cte::{Cte, CteHeader, CteId, CteScan, LocalCte};
-use crate::plan::estimate::{Distribution, Estimate, Estimates};
+use crate::plan::estimate::{Distribution, Estimate};
 use crate::plan::expression::Expr;
 use crate::plan::operator::{Operator, With};
-use crate::plan::relational::{Node, SetKind};
+use crate::plan::relational::Node;
 use crate::plan::select::{SelectPlan, Source, null};
 use crate::types::Type;
 
 /// A chain of joins could square the estimate at each link.
 const ROWS_MAX: f64 = 1e12;
-/// The rows assumed for a query that went to the batch executor without an estimate.
+/// The rows assumed for a query without an estimate.
 const UNKNOWN_ROWS: f64 = 1000.0;
 /// Locked rows, such as those taken from a queue, count as few. Their matches are then looked up, which conflicts with
 /// fewer writers than a scan.
@@ -37,29 +37,17 @@ fn scan_estimate(rows: f64) -> Estimate {
     Estimate { rows, startup: 0.0, total: rows * ROW }
 }
 
-/// The inputs of a UNION ALL at the top of a query, or else the query.
-fn branches(query: Node) -> Vec<Node> {
-    let (mut pending, mut branches) = (vec![query], Vec::new());
-    while let Some(node) = pending.pop() {
-        match node {
-            Node::Set { kind: SetKind::Union, all: true, left, right } => pending.extend([*right, *left]),
-            other => branches.push(other),
-        }
-    }
-    branches
-}
-
-/// A branch of a CTE, with NULL in the columns that no reference reads.
-fn pruned(branch: Node, header: &CteHeader) -> SelectPlan {
-    let (width, keeps_all) = (header.columns.len(), header.has_effects || branch.is_volatile());
+/// The query of a CTE, with NULL in the columns that no reference reads.
+fn pruned(query: Node, header: &CteHeader) -> SelectPlan {
+    let (width, keeps_all) = (header.columns.len(), header.has_effects || query.is_volatile());
     let output =
         (0..width).map(|column| if keeps_all || header.is_read(column) { Expr::Column(column) } else { null() });
-    if let Node::Rows(plan) = branch {
+    if let Node::Rows(plan) = query {
         let whole = SelectPlan::of_source(Source::Subquery(plan, (0..width).collect()), header.columns.clone());
         return SelectPlan { output: output.collect(), ..whole };
     }
-    let output = output.zip(branch.types()).collect();
-    SelectPlan::of_node(Node::Project { input: Box::new(branch), output }, header.columns.clone())
+    let output = output.zip(query.types()).collect();
+    SelectPlan::of_node(Node::Project { input: Box::new(query), output }, header.columns.clone())
 }
 
 impl Optimizer<'_, '_> {
@@ -70,28 +58,13 @@ impl Optimizer<'_, '_> {
             let placeholder = SelectPlan::of_source(Source::OneRow, Default::default());
             let query = std::mem::replace(&mut self.binder.ctes[index].plan, placeholder);
             let rows_max = if query.locks_rows() { LOCKED_ROWS_MAX } else { ROWS_MAX };
-            // A query can restart on the batch executor only before its first rows, so each branch is one.
-            let (mut plans, mut output) = (Vec::new(), Vec::new());
-            for branch in branches(query.into_node()) {
-                let mut plan = pruned(branch, &header);
-                output = self.searched_query(&mut plan, None)?;
-                plans.push(plan);
-            }
-            output.retain(|_| plans.len() == 1);
-            let plan = <[_; 1]>::try_from(plans).map_or_else(|plans| self.appended(plans), |[only]| only);
+            let mut plan = pruned(query.into_node(), &header);
+            let output = self.searched_query(&mut plan, None)?;
             let cte = Cte { header, plan };
             self.record_cte(&cte, rows_max, output);
             self.binder.ctes[index] = cte;
         }
         Ok(())
-    }
-
-    /// The rows of one or more physical plans in turn.
-    pub(super) fn appended(&mut self, plans: Vec<SelectPlan>) -> SelectPlan {
-        let sum = |part: fn(Estimate) -> f64| plans.iter().map(|plan| part(plan.estimates.result)).sum();
-        let result = Estimate { rows: sum(|it| it.rows), total: sum(|it| it.total), ..plans[0].estimates.result };
-        let (columns, estimates) = (plans[0].columns.clone(), Estimates { id: self.next_id(), source: result, result });
-        SelectPlan { estimates, ..SelectPlan::of_source(Source::Operator(Box::new(Operator::Append(plans))), columns) }
     }
 
     fn record_cte(&mut self, cte: &Cte, rows_max: f64, output: Vec<Id>) {

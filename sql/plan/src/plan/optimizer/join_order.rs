@@ -440,9 +440,18 @@ impl Optimizer<'_, '_> {
         let filtered = is_filtered.then_some(side);
         let held = outer.held + inner.held + self.bytes(&inner);
         let added = if matches!(join_type, JoinType::Semi | JoinType::Anti) { Vec::new() } else { inner.layout };
-        let (inner, condition) = (inner.plan, conjunction(rest));
+        let (inner, condition, keeps_order) = (inner.plan, conjunction(rest), outer.ordered > 0);
         let join = |outer| {
-            Operator::HashJoin(HashJoin { outer, inner, outer_keys, inner_keys, condition, join_type, filtered })
+            Operator::HashJoin(HashJoin {
+                outer,
+                inner,
+                outer_keys,
+                inner_keys,
+                condition,
+                join_type,
+                filtered,
+                keeps_order,
+            })
         };
         Physical { held, ..self.over(outer, added, estimate, join) }
     }

@@ -28,7 +28,7 @@ pub(super) struct Physical {
     pub layout: Vec<Id>,
     /// The number of leading keys of the requested order by which its rows are sorted.
     pub ordered: usize,
-    /// The bytes that its operators are expected to hold without being able to spill.
+    /// The bytes that its operators are expected to hold.
     pub held: f64,
 }
 
@@ -260,12 +260,7 @@ impl Optimizer<'_, '_> {
         output.plan.output = (0..layout.len()).map(Expr::Column).collect();
         (output.plan.columns, output.plan.estimates.result) = (self.described(&layout), estimate);
         output.layout = layout;
-        if grouping.sets.is_none() {
-            return output;
-        }
-        // Only the batch executor has grouping sets.
-        let batches = self.of_source(Source::Relational(Box::new(output.plan.as_tree())), output.layout, estimate, 0.0);
-        Physical { held: output.held, ..self.wrap(batches) }
+        output
     }
 
     /// Sorts, expecting only the first `goal` rows to be read.
@@ -314,9 +309,7 @@ impl Optimizer<'_, '_> {
             let count = layout.iter().filter(|wanted| *wanted == id).count();
             (count == 1 || !expr.is_volatile()) && (count > 0 || !input.plan.distinct)
         };
-        // The batch executor, which takes over a sort or grouping that spills, needs a column.
-        let can_fuse =
-            input.layout.iter().zip(&input.plan.output).all(survives) && (!layout.is_empty() || input.plan.streams());
+        let can_fuse = input.layout.iter().zip(&input.plan.output).all(survives);
         let mut output = self.wrap_unless(input, can_fuse);
         let mut places = output.places(layout.iter().copied());
         let plan = &mut output.plan;

@@ -81,7 +81,6 @@ fn candidates(queries: Vec<&mut SelectPlan>) -> Vec<&mut SelectPlan> {
                 Operator::Subplans(subplans) => pending.push((&mut subplans.input, false)),
                 Operator::Window(window) => pending.push((&mut window.input, false)),
                 Operator::Unique(unique) => pending.push((&mut unique.input, false)),
-                Operator::Fallback(fallback) => pending.push((&mut fallback.rows, false)),
                 _ => {}
             },
             _ => {}

@@ -15,7 +15,7 @@ impl SelectPlan {
     /// The same rows behind a barrier. The query must not refer to outer rows.
     ///
     /// A barrier is `OFFSET NULL`. It skips no row, and stops conditions as every OFFSET does, except where the
-    /// optimizer asks [`is_barrier`]. It is always a leaf, whose inside the batch executor's optimizer cannot see.
+    /// optimizer asks [`is_barrier`].
     pub(in crate::plan) fn behind_barrier(self) -> SelectPlan {
         let (columns, all) = (self.columns.to_vec(), (0..self.columns.len()).collect());
         let source = Source::Subquery(Box::new(self), all);

@@ -61,7 +61,7 @@ impl Optimizer<'_, '_> {
             return Ok(None);
         }
         let matching = self.filter(input, equalities.clone());
-        // It serves the first run, and further ones only if memory runs out.
+        // It serves the first run.
         let each_run = Need { loops: Some(1.0), ..whole.and(kept.layout.iter().copied()) };
         let Some(direct) = self.plan_operator(&matching, &each_run)? else { return Ok(None) };
         let direct = self.arrange(direct, &kept.layout);

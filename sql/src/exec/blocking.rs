@@ -1,0 +1,80 @@
+//! DISTINCT and ORDER BY: the stages of a query that take all its output rows before they return one.
+
+use super::Frame;
+use super::aggregate::{Aggregation, Groups};
+use super::profile::Meter;
+use super::spill::{SortedRows, Sorter};
+use crate::error::Error;
+use crate::plan::explain::Stage;
+use crate::plan::select::SelectPlan;
+use crate::value::Row;
+
+/// The last such stage of a query, or else its grouping, once it has had all rows.
+pub(super) enum Buffered {
+    /// The output has still to be evaluated for these.
+    Groups(Groups),
+    Distinct(Aggregation),
+    Sorted(SortedRows),
+}
+
+impl Buffered {
+    pub(super) fn is_done(&self) -> bool {
+        match self {
+            Buffered::Groups(groups) => groups.is_done(),
+            Buffered::Distinct(distinct) => distinct.is_done(),
+            Buffered::Sorted(sorted) => sorted.peek().is_none(),
+        }
+    }
+}
+
+/// The first such stage, while it takes the output rows.
+pub(super) enum OutputSink {
+    Distinct(Box<Aggregation>),
+    Sort(Sorter),
+}
+
+fn sorter(plan: &SelectPlan, wanted: usize) -> Sorter {
+    Sorter::new(plan.order_by.clone()).limited_to(wanted)
+}
+
+impl OutputSink {
+    /// `wanted` is the number of rows that LIMIT and OFFSET read.
+    pub(super) fn new(plan: &SelectPlan, wanted: usize) -> OutputSink {
+        if plan.distinct {
+            OutputSink::Distinct(Box::new(Aggregation::new(plan.output.len())))
+        } else {
+            OutputSink::Sort(sorter(plan, wanted))
+        }
+    }
+
+    pub(super) fn add(&mut self, rows: Vec<Row>, frame: &Frame<'_>) -> Result<(), Error> {
+        match self {
+            OutputSink::Distinct(distinct) => rows.iter().try_for_each(|row| distinct.add(row, &[], &[], frame))?,
+            OutputSink::Sort(sorter) => rows.into_iter().try_for_each(|row| sorter.push(row, frame))?,
+        }
+        Ok(quorate_budget::check()?)
+    }
+
+    pub(super) async fn finish(
+        self,
+        plan: &SelectPlan,
+        wanted: usize,
+        meter: Option<&Meter>,
+        frame: &Frame<'_>,
+    ) -> Result<Buffered, Error> {
+        let mut distinct = match self {
+            OutputSink::Sort(sorter) => return sorter.finish().map(Buffered::Sorted),
+            OutputSink::Distinct(distinct) if plan.order_by.is_empty() => return Ok(Buffered::Distinct(*distinct)),
+            OutputSink::Distinct(distinct) => distinct,
+        };
+        let mut sorter = sorter(plan, wanted);
+        while let Some(rows) = distinct.next_batch(&[], frame)? {
+            meter.iter().for_each(|meter| meter.returned(Stage::Distinct, rows.len()));
+            rows.into_iter().try_for_each(|row| sorter.push(row, frame))?;
+            if !distinct.is_done() {
+                crate::cancel::yield_now().await;
+            }
+        }
+        sorter.finish().map(Buffered::Sorted)
+    }
+}

@@ -1,0 +1,94 @@
+//! Rows on disk that can be found by the values of key expressions, at the cost of about one small read.
+//!
+//! The rows are sorted by the hash of their key, and a sparse index in memory says where to begin. As in a
+//! [`RowTable`](super::row_table::RowTable), equal keys keep their order, and a key with a NULL matches nothing.
+
+use super::Pulled;
+use crate::error::Error;
+use crate::exec::reader::Reader;
+use crate::exec::spill::{Sorter, Spool, hash_key};
+use crate::exec::{Frame, SelectStream};
+use crate::plan::expression::Expr;
+use crate::plan::operator::Materialize;
+use crate::plan::select::SortKey;
+use crate::value::{Row, Value};
+
+const BLOCK_BYTES: usize = 4 << 10;
+/// The index has the hash of one row in this many.
+const INDEX_INTERVAL: usize = 16;
+
+pub(in crate::exec) struct DiskTable {
+    /// Each row is followed by its key and by the hash of that.
+    rows: Spool,
+    index: Vec<i64>,
+}
+
+/// A search for one key.
+pub(in crate::exec) struct Lookup {
+    key: Row,
+    hash: i64,
+    /// `None` after the last row with that hash.
+    position: Option<usize>,
+}
+
+fn hash_of(key: &[Value]) -> i64 {
+    hash_key(key, 0).cast_signed()
+}
+
+fn stored_hash(row: &[Value]) -> i64 {
+    row.last().and_then(Value::as_i64).expect("a stored row ends with its hash")
+}
+
+impl DiskTable {
+    /// A table of the rows that were `read` into memory, and of the `rest`.
+    pub(super) async fn new(
+        read: Vec<Row>,
+        mut rest: SelectStream,
+        plan: &Materialize,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<DiskTable, Error> {
+        let mut sorter = Sorter::new(vec![SortKey::ascending(plan.input.columns.len() + plan.keys.len())]);
+        let (mut next, mut key) = (Some(read), Row::new());
+        while let Some(rows) = next {
+            for mut row in rows {
+                Expr::eval_all(&plan.keys, &frame.scope(), &row, &mut key)?;
+                if !key.iter().any(Value::is_null) {
+                    let hash = Value::Int64(hash_of(&key));
+                    row.extend(key.drain(..).chain([hash]));
+                    sorter.push(row, frame)?;
+                }
+            }
+            next = rest.pull(&plan.input, frame, reader, usize::MAX).await?;
+        }
+        let (mut sorted, mut index) = (sorter.finish()?, Vec::new());
+        let block_bytes = if plan.keys.is_empty() { usize::MAX } else { BLOCK_BYTES };
+        let mut rows = Spool::on_disk(frame.spool_space()).with_blocks_of(block_bytes);
+        while let Some(row) = sorted.next_row()? {
+            if rows.len().is_multiple_of(INDEX_INTERVAL) {
+                index.push(stored_hash(&row));
+            }
+            rows.push(row)?;
+        }
+        Ok(DiskTable { rows, index })
+    }
+
+    pub(super) fn find(&self, key: Row) -> Lookup {
+        let hash = hash_of(&key);
+        let start = self.index.partition_point(|indexed| *indexed < hash).saturating_sub(1) * INDEX_INTERVAL;
+        Lookup { position: (!key.iter().any(Value::is_null)).then_some(start), key, hash }
+    }
+
+    /// The next rows that have the key, perhaps none.
+    pub(super) fn next_rows(&self, lookup: &mut Lookup) -> Pulled {
+        let Some(position) = lookup.position else { return Ok(None) };
+        let rows = self.rows.read(position)?;
+        let has_more = rows.last().is_some_and(|last| stored_hash(last) <= lookup.hash);
+        lookup.position = has_more.then_some(position + rows.len());
+        let matching = rows.iter().filter(|row| stored_hash(row) == lookup.hash).filter_map(|row| {
+            let (columns, key) = row[..row.len() - 1].split_at(row.len() - 1 - lookup.key.len());
+            (key == lookup.key).then(|| columns.to_vec())
+        });
+        Ok(Some(matching.collect()))
+    }
+}

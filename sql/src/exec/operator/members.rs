@@ -1,0 +1,118 @@
+//! The rows of an IN subquery, and the three-valued test of whether values are among them.
+//!
+//! Rows that do not fit in memory are spooled, and read once for each batch of values.
+
+use std::collections::HashSet;
+
+use foldhash::fast::RandomState;
+
+use super::correlated::Probe;
+use crate::error::Error;
+use crate::exec::reader::Reader;
+use crate::exec::spill::{Reservation, Spool};
+use crate::exec::{Frame, memory};
+use crate::functions::{BinaryFn, logic};
+use crate::plan::access::alike;
+use crate::plan::operator::{Computed, Correlated};
+use crate::value::{Row, Value};
+
+/// IN searches up to this many rows one by one.
+const UNHASHED_MAX: usize = 8;
+
+/// Each operand with its equality operator.
+type Operands = [(Computed, BinaryFn)];
+
+pub(super) struct Members {
+    resident: MemberSet,
+    overflow: Option<Spool>,
+    /// The memory that all rows would take.
+    pub bytes: usize,
+    _reservation: Reservation,
+}
+
+struct MemberSet {
+    /// Rows without NULLs, if there are many and their types can be hashed.
+    hashed: HashSet<Row, RandomState>,
+    others: Vec<Row>,
+}
+
+impl Members {
+    /// Reads a run of `query` to its end.
+    pub(super) async fn read(
+        mut probe: Probe,
+        query: &Correlated,
+        operands: &Operands,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Result<Members, Error> {
+        let mut rows = std::mem::take(&mut probe.rows);
+        let (mut bytes, mut reservation, mut overflow) = (memory(&rows), Reservation::for_hash_table(), None);
+        while let Some(more) = probe.more(query, frame, reader).await? {
+            bytes += memory(&more);
+            if overflow.is_none() && reservation.fits(bytes, frame) {
+                rows.extend(more);
+            } else {
+                overflow.get_or_insert_with(|| Spool::on_disk(frame.spool_space())).extend(more)?;
+            }
+            quorate_budget::check()?;
+        }
+        Ok(Members { resident: MemberSet::new(rows, operands), overflow, bytes, _reservation: reservation })
+    }
+
+    /// Sets the result of IN for the `tuples` at `places`.
+    pub(super) fn test(
+        &self,
+        tuples: &[Row],
+        places: &[usize],
+        results: &mut [Value],
+        operands: &Operands,
+        frame: &Frame<'_>,
+    ) -> Result<(), Error> {
+        for place in places {
+            results[*place] = self.resident.contains(&tuples[*place], operands, frame)?.into();
+        }
+        let Some(overflow) = &self.overflow else { return Ok(()) };
+        let (mut open, mut position) = (places.to_vec(), 0);
+        loop {
+            open.retain(|place| results[*place] != Value::Bool(true));
+            if open.is_empty() || position == overflow.len() {
+                return Ok(());
+            }
+            let rows = overflow.read(position)?.into_owned();
+            position += rows.len();
+            let block = MemberSet::new(rows, operands);
+            for place in &open {
+                let found = block.contains(&tuples[*place], operands, frame)?;
+                results[*place] = logic::or(results[*place].as_bool()?, found).into();
+            }
+        }
+    }
+}
+
+impl MemberSet {
+    fn new(mut rows: Vec<Row>, operands: &Operands) -> MemberSet {
+        let is_hashed = rows.len() > UNHASHED_MAX && operands.iter().all(|(_, equal)| alike(&equal.left, &equal.right));
+        let hashed = rows.extract_if(.., |row| is_hashed && !row.iter().any(Value::is_null)).collect();
+        MemberSet { hashed, others: rows }
+    }
+
+    fn contains(&self, values: &Row, operands: &Operands, frame: &Frame<'_>) -> Result<Option<bool>, Error> {
+        if self.hashed.contains(values) {
+            return Ok(Some(true));
+        }
+        let has_null = values.iter().any(Value::is_null);
+        let mut result = Some(false);
+        for row in self.others.iter().chain(self.hashed.iter().take_while(|_| has_null)) {
+            let mut equal = Some(true);
+            for ((value, member), (_, operator)) in values.iter().zip(row).zip(operands) {
+                equal = logic::and(equal, operator.call(&frame.context, value, member)?.as_bool()?);
+            }
+            result = logic::or(result, equal);
+            // With a NULL operand no row can be equal, so the first unknown decides.
+            if result == Some(true) || (has_null && result.is_none()) {
+                break;
+            }
+        }
+        Ok(result)
+    }
+}

@@ -1,0 +1,16 @@
+//! The building blocks with which operators work on more rows than fit in memory.
+//!
+//! An operator asks its [`Reservation`] whether it may hold its rows. If not, it goes on with a [`Sorter`], with hash
+//! [`Partitions`] or with a plain [`Spool`]. No input is read twice and no volatile expression is evaluated twice, so
+//! spilling changes neither a query's rows nor its effects. All three keep rows with equal keys in their order.
+
+mod codec;
+mod partitions;
+mod reservation;
+mod sort;
+mod spool;
+
+pub(super) use partitions::{Partitions, hash_key};
+pub(super) use reservation::Reservation;
+pub(super) use sort::{SortedRows, Sorter, compare_rows, compare_values, sort_rows};
+pub(crate) use spool::{Spool, SpoolReader, SpoolSpace};

@@ -1,0 +1,62 @@
+//! Decides when an operator has to spill.
+//!
+//! An operator may hold its work memory. A hash table may also borrow from the memory that the instance's queries
+//! share, because spilling costs it more than it costs a sort. Either spills earlier if the session comes close to its
+//! own limit, so a plan with many operators does not fail.
+
+use crate::exec::Frame;
+use crate::scratch::MemoryLoan;
+
+/// Memory is granted in steps of this size. The first step is granted however short memory is.
+const STEP_BYTES: usize = 256 << 10;
+
+/// The memory of one operator.
+pub(in crate::exec) struct Reservation {
+    granted: usize,
+    /// The number of reservations that divide one work memory.
+    parts: usize,
+    may_borrow: bool,
+    loan: Option<MemoryLoan>,
+}
+
+impl Reservation {
+    pub(in crate::exec) fn for_hash_table() -> Reservation {
+        Reservation { granted: 0, parts: 1, may_borrow: true, loan: None }
+    }
+
+    /// For one of an operator's `parts` sorts.
+    pub(super) fn for_sort(parts: usize) -> Reservation {
+        Reservation { granted: 0, parts, may_borrow: false, loan: None }
+    }
+
+    /// Whether the operator may hold this many bytes in total.
+    #[inline]
+    pub(in crate::exec) fn fits(&mut self, held: usize, frame: &Frame<'_>) -> bool {
+        held <= self.granted || self.grow(held, frame)
+    }
+
+    fn grow(&mut self, held: usize, frame: &Frame<'_>) -> bool {
+        let (scratch, wanted) = (&frame.context.remembered.scratch, held.next_multiple_of(STEP_BYTES));
+        if !frame.may_spill || !scratch.has_disk() {
+            self.granted = wanted;
+            return true;
+        }
+        // Growing a table, or sorting, takes a part of its size again for a moment.
+        if held > STEP_BYTES && quorate_budget::admit(held / 2).is_err() {
+            self.granted = STEP_BYTES.min(self.granted);
+            return false;
+        }
+        let own = frame.spill_threshold() / self.parts;
+        if held <= own {
+            self.granted = wanted.min(own);
+            return true;
+        }
+        let is_lent = self.may_borrow
+            && frame.context.settings.work_memory().is_none()
+            && self.loan.get_or_insert_with(|| MemoryLoan::new(scratch.clone())).grow_to(wanted - own);
+        if is_lent {
+            self.granted = wanted;
+        }
+        is_lent
+    }
+}

@@ -1,0 +1,286 @@
+//! A stable sort of any number of rows: an external merge sort.
+//!
+//! Whenever memory is full, the rows are sorted and written as a run. A merge holds one block of each run, so runs are
+//! merged into longer ones before there are too many. The last run stays in memory.
+
+use std::cmp::Ordering;
+
+use super::reservation::Reservation;
+use super::spool::{BLOCK_BYTES, Spool, SpoolReader};
+use crate::cancel::check_interrupt;
+use crate::error::Error;
+use crate::exec::{BATCH_BYTES, BATCH_ROWS, Frame, memory};
+use crate::plan::select::SortKey;
+use crate::value::{Row, Value, row_memory};
+
+/// With a LIMIT, surplus rows are dropped once there are this many, and at least as many as are wanted.
+const SURPLUS_MIN: usize = 4096;
+/// The runs that one merge reads at most.
+const FAN_IN_MAX: usize = 256;
+/// A merge may take this much memory even if its runs were shorter.
+const MERGE_BYTES_MIN: usize = 512 << 10;
+/// Fewer rows are in the CPU's cache, and sort as fast without prefixes.
+const PREFIX_ROWS_MIN: usize = 256;
+/// Sorting this many rows would delay other sessions.
+const LONG_SORT_ROWS: usize = 50_000;
+
+/// ORDER BY's order of two values.
+pub(in crate::exec) fn compare_values(a: &Value, b: &Value, descending: bool, nulls_first: bool) -> Ordering {
+    let null = if nulls_first { Ordering::Less } else { Ordering::Greater };
+    match (a.is_null(), b.is_null()) {
+        (true, true) => Ordering::Equal,
+        (true, false) => null,
+        (false, true) => null.reverse(),
+        (false, false) if descending => b.cmp(a),
+        (false, false) => a.cmp(b),
+    }
+}
+
+pub(in crate::exec) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
+    keys.iter()
+        .map(|key| compare_values(&a[key.place], &b[key.place], key.descending, key.nulls_first))
+        .find(|order| order.is_ne())
+        .unwrap_or(Ordering::Equal)
+}
+
+/// A number that orders the values of one column as `key` does, except that different values may get the same one.
+fn prefix(value: &Value, key: &SortKey) -> Option<u64> {
+    let signed = |number: i64| number.cast_unsigned() ^ (1 << 63);
+    let leading = |bytes: &[u8]| {
+        let (mut first, length) = ([0; 8], bytes.len().min(8));
+        first[..length].copy_from_slice(&bytes[..length]);
+        u64::from_be_bytes(first)
+    };
+    let float = |number: f64| match number {
+        _ if number.is_nan() => u64::MAX,
+        _ if number < 0.0 => !number.to_bits(),
+        _ => number.to_bits() | (1 << 63),
+    };
+    let ascending = match value {
+        Value::Null => return Some(if key.nulls_first { 0 } else { u64::MAX }),
+        Value::Date(days) => signed(i64::from(*days)),
+        Value::Time(micros) | Value::Timestamp(micros) | Value::TimestampTz(micros) => signed(*micros),
+        Value::Float4(number) => float(f64::from(*number)),
+        Value::Float8(number) => float(*number),
+        Value::Text(text) => leading(text.as_bytes()),
+        Value::Bytes(bytes) => leading(bytes),
+        Value::Uuid(uuid) => leading(uuid.as_bytes()),
+        other => signed(other.as_i64()?),
+    };
+    Some(if key.descending { !ascending } else { ascending })
+}
+
+/// Sorts in memory. Prefixes of the first key decide most comparisons without a visit to the rows.
+pub(in crate::exec) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
+    let (Some(first), count) = (keys.first(), rows.len()) else { return };
+    let mut sort = || {
+        let prefixes = rows.iter().map(|row| prefix(&row[first.place], first));
+        let Some(prefixes) = (count >= PREFIX_ROWS_MIN).then(|| prefixes.collect::<Option<Vec<u64>>>()).flatten()
+        else {
+            return rows.sort_by(|a, b| compare_rows(a, b, keys));
+        };
+        let mut keyed: Vec<(u64, Row)> = prefixes.into_iter().zip(std::mem::take(rows)).collect();
+        keyed.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| compare_rows(&a.1, &b.1, keys)));
+        *rows = keyed.into_iter().map(|(_, row)| row).collect();
+    };
+    if count < LONG_SORT_ROWS { sort() } else { quorate_budget::aside(sort) }
+}
+
+pub(in crate::exec) struct Sorter {
+    keys: Vec<SortKey>,
+    /// Only this many of the first rows will be read.
+    wanted: usize,
+    rows: Vec<Row>,
+    held: usize,
+    widest_row: usize,
+    reservation: Reservation,
+    /// Oldest first, each with the number of merges that have formed it.
+    runs: Vec<(Spool, u32)>,
+}
+
+impl Sorter {
+    pub(in crate::exec) fn new(keys: Vec<SortKey>) -> Sorter {
+        let (rows, runs, reservation) = (Vec::new(), Vec::new(), Reservation::for_sort(1));
+        Sorter { keys, wanted: usize::MAX, rows, held: 0, widest_row: 0, reservation, runs }
+    }
+
+    /// Lets it drop all but the first `wanted` rows.
+    pub(in crate::exec) fn limited_to(self, wanted: usize) -> Sorter {
+        Sorter { wanted, ..self }
+    }
+
+    /// Makes it one of `parts` sorts that divide one work memory.
+    pub(in crate::exec) fn sharing(self, parts: usize) -> Sorter {
+        Sorter { reservation: Reservation::for_sort(parts), ..self }
+    }
+
+    pub(in crate::exec) fn push(&mut self, row: Row, frame: &Frame<'_>) -> Result<(), Error> {
+        let bytes = row_memory(&row);
+        (self.held, self.widest_row) = (self.held + bytes, self.widest_row.max(bytes));
+        self.rows.push(row);
+        let fits = self.reservation.fits(self.held, frame);
+        if fits && self.rows.len() < self.wanted.saturating_mul(2).max(SURPLUS_MIN) {
+            return Ok(());
+        }
+        let before = self.held;
+        self.sort()?;
+        if !fits && self.held > before / 2 { self.spill(before, frame) } else { Ok(()) }
+    }
+
+    fn sort(&mut self) -> Result<(), Error> {
+        sort_rows(&mut self.rows, &self.keys);
+        if self.rows.len() > self.wanted {
+            self.rows.truncate(self.wanted);
+            self.held = memory(&self.rows);
+        }
+        if self.rows.len() < BATCH_ROWS { Ok(()) } else { check_interrupt() }
+    }
+
+    /// Writes the sorted rows as a run. `run_bytes` is the memory that it has turned out to have.
+    fn spill(&mut self, run_bytes: usize, frame: &Frame<'_>) -> Result<(), Error> {
+        let mut run = Spool::on_disk(frame.spool_space());
+        std::mem::take(&mut self.rows).into_iter().try_for_each(|row| run.push(row))?;
+        self.held = 0;
+        self.runs.push((run.seal()?, 0));
+        let fan_in = ((run_bytes / 2).max(MERGE_BYTES_MIN) / self.widest_row.max(BLOCK_BYTES)).clamp(2, FAN_IN_MAX);
+        // Only neighbours are merged, which keeps the sort stable.
+        while let Some(first) = self.runs.len().checked_sub(fan_in)
+            && let level = self.runs[first].1
+            && self.runs[first..].iter().all(|run| run.1 == level)
+        {
+            let mut merge = SortedRows::merging(self.runs.split_off(first), Vec::new(), self.keys.clone())?;
+            let mut run = Spool::on_disk(frame.spool_space());
+            while run.len() < self.wanted
+                && let Some(row) = merge.next_row()?
+            {
+                run.push(row)?;
+            }
+            self.runs.push((run.seal()?, level + 1));
+        }
+        Ok(())
+    }
+
+    pub(in crate::exec) fn finish(mut self) -> Result<SortedRows, Error> {
+        self.sort()?;
+        if self.runs.is_empty() {
+            return Ok(SortedRows::of(self.rows));
+        }
+        SortedRows::merging(self.runs, self.rows, self.keys)
+    }
+}
+
+/// The result of a sort.
+pub(in crate::exec) struct SortedRows(Source);
+
+enum Source {
+    Memory(std::vec::IntoIter<Row>),
+    Merge(Merge),
+}
+
+struct Merge {
+    keys: Vec<SortKey>,
+    /// The runs that have rows left, ordered by their first rows. The least is last.
+    inputs: Vec<Box<Input>>,
+}
+
+struct Input {
+    /// Decides between equal rows.
+    age: usize,
+    rows: std::vec::IntoIter<Row>,
+    rest: Option<SpoolReader>,
+}
+
+impl Merge {
+    /// Puts a run at the place of its first row, unless it has ended.
+    fn insert(&mut self, mut input: Box<Input>) -> Result<(), Error> {
+        if let ([], Some(rest)) = (input.rows.as_slice(), &mut input.rest) {
+            input.rows = rest.next_batch()?.unwrap_or_default().into_iter();
+        }
+        if let [row, ..] = input.rows.as_slice() {
+            let order = |other: &Input| compare_rows(&other.rows.as_slice()[0], row, &self.keys);
+            let place = self.inputs.partition_point(|other| order(other).then(other.age.cmp(&input.age)).is_gt());
+            self.inputs.insert(place, input);
+        }
+        Ok(())
+    }
+}
+
+impl SortedRows {
+    /// Rows that are in order already.
+    pub(in crate::exec) fn of(rows: Vec<Row>) -> SortedRows {
+        SortedRows(Source::Memory(rows.into_iter()))
+    }
+
+    fn merging(runs: Vec<(Spool, u32)>, newest: Vec<Row>, keys: Vec<SortKey>) -> Result<SortedRows, Error> {
+        let mut merge = Merge { keys, inputs: Vec::with_capacity(runs.len() + 1) };
+        let runs = runs.into_iter().map(|(run, _)| (Vec::new(), Some(run.into_reader())));
+        for (age, (rows, rest)) in runs.chain([(newest, None)]).enumerate() {
+            merge.insert(Box::new(Input { age, rows: rows.into_iter(), rest }))?;
+        }
+        Ok(SortedRows(Source::Merge(merge)))
+    }
+
+    pub(in crate::exec) fn peek(&self) -> Option<&Row> {
+        match &self.0 {
+            Source::Memory(rows) => rows.as_slice().first(),
+            Source::Merge(merge) => merge.inputs.last()?.rows.as_slice().first(),
+        }
+    }
+
+    pub(in crate::exec) fn next_row(&mut self) -> Result<Option<Row>, Error> {
+        match &mut self.0 {
+            Source::Memory(rows) => Ok(rows.next()),
+            Source::Merge(merge) => {
+                let Some(mut least) = merge.inputs.pop() else { return Ok(None) };
+                let row = least.rows.next();
+                merge.insert(least).map(|()| row)
+            }
+        }
+    }
+
+    /// Never an empty batch.
+    pub(in crate::exec) fn next_batch(&mut self) -> Result<Option<Vec<Row>>, Error> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        if let Source::Memory(rows) = &mut self.0 {
+            batch.extend(rows.take(BATCH_ROWS));
+        }
+        while batch.len() < BATCH_ROWS
+            && bytes < BATCH_BYTES
+            && let Some(row) = self.next_row()?
+        {
+            bytes += row_memory(&row);
+            batch.push(row);
+        }
+        Ok((!batch.is_empty()).then_some(batch))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn prefixes_change_no_order() {
+        let floats =
+            [f64::NAN, -f64::NAN, f64::INFINITY, f64::NEG_INFINITY, 0.0, -0.0, 1.5, -1.5, -2.0, f64::MIN_POSITIVE];
+        let columns: [Vec<Value>; 4] = [
+            [i64::MIN, -1, 0, 1, i64::MAX].map(Value::Int64).into(),
+            floats.map(Value::Float8).into(),
+            ["", "a", "a\u{1}", "abcdefgh", "abcdefghi", "abcdefgha", "é"].map(Value::from).into(),
+            [&[][..], &[0], &[0, 0], &[255; 8], &[255; 9]].map(Value::bytes).into(),
+        ];
+        for seed in 0..40 {
+            let (mut random, mut values) = (StdRng::seed_from_u64(seed), columns[seed as usize % 4].clone());
+            values.push(Value::Null);
+            let keys = [SortKey { place: 0, descending: random.random(), nulls_first: random.random() }];
+            let mut rows =
+                Vec::from_iter((0..300).map(|n| vec![values.choose(&mut random).unwrap().clone(), n.into()]));
+            let mut expected = rows.clone();
+            expected.sort_by(|a, b| compare_rows(a, b, &keys));
+            sort_rows(&mut rows, &keys);
+            assert_eq!(rows, expected, "seed {seed}");
+        }
+    }
+}

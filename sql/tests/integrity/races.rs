@@ -1,0 +1,219 @@
+//! Sessions at gateways of their own race for few keys, step by step in a seeded order, while indexes are built and dropped, a column changes its type, and
+//! gateways are killed. Each has one of the isolation levels.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::executor::block_on;
+use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::session::Session;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::shaky::{Fault, Shaky, turn};
+use super::{run, seeds, session};
+
+/// Enough parents for their indexes to be built online.
+const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY, code bigint);
+    INSERT INTO parent SELECT i, i FROM generate_series(0, 520) i;
+    CREATE TABLE child (id serial PRIMARY KEY, seat int UNIQUE, owner int REFERENCES parent ON DELETE CASCADE ON UPDATE CASCADE,
+        friend int REFERENCES parent INITIALLY DEFERRED);
+    CREATE INDEX ON child (owner);
+    CREATE TABLE ticket (number bigserial)";
+
+const LEVELS: [&str; 4] = ["serializable", "serializable", "repeatable read", "read committed"];
+
+/// Each with the query that finds it.
+const WRONGS: [(&str, &str); 2] = [
+    ("a duplicate", "SELECT seat FROM child GROUP BY 1 HAVING count(owner) > 1"),
+    (
+        "an orphan",
+        "SELECT * FROM child WHERE owner NOT IN (SELECT id FROM parent) OR friend NOT IN (SELECT id FROM parent)",
+    ),
+];
+
+/// What the clients have been told.
+#[derive(Default)]
+struct Told {
+    numbers: RefCell<HashSet<i64>>,
+    /// Counts the calls of `setval`, each of which sets more than was ever drawn.
+    sets: Cell<i64>,
+    /// The highest value whose setting was acknowledged.
+    floor: Cell<i64>,
+    built: Cell<u64>,
+    wrong: RefCell<Option<String>>,
+}
+
+impl Told {
+    async fn attempt(&self, session: &mut Session, sql: &str) -> Option<Vec<i64>> {
+        match run(session, sql).await {
+            Ok(rows) => return Some(rows.iter().filter_map(|row| row[0].as_i64()).collect()),
+            Err(error)
+                if ["23", "40"].contains(&error.code.class()) || ["42P07", "55006"].contains(&error.code.as_str()) => {}
+            Err(error) => drop(self.wrong.replace(Some(format!("{sql}: {error:?}")))),
+        }
+        run(session, "ROLLBACK").await.unwrap();
+        None
+    }
+
+    async fn draw(&self, session: &mut Session, sql: &str) {
+        let floor = self.floor.get();
+        for number in self.attempt(session, sql).await.unwrap_or_default() {
+            if !self.numbers.borrow_mut().insert(number) {
+                self.wrong.replace(Some(format!("a number twice: {number}")));
+            } else if number <= floor {
+                self.wrong.replace(Some(format!("an outdated number: {number} after {floor} was set")));
+            }
+        }
+    }
+
+    async fn write(&self, session: &mut Session, rng: &mut StdRng) {
+        let [x, y] = [(); 2].map(|()| rng.random_range(0..5) * 129);
+        let (seat, fresh) = (rng.random_range(0..3), rng.random::<u32>());
+        let child = format!("INSERT INTO child (seat, owner) VALUES ({seat}, {x})");
+        let sql = match rng.random_range(0..13) {
+            0 => return self.draw(session, "SELECT nextval('ticket_number_seq')").await,
+            1 | 2 => {
+                return self.draw(session, "INSERT INTO ticket VALUES (DEFAULT), (DEFAULT) RETURNING number").await;
+            }
+            3 => child,
+            4 => format!("{child} ON CONFLICT (seat) DO UPDATE SET owner = excluded.owner, friend = NULL"),
+            5 => format!("DELETE FROM parent WHERE id = {x}"),
+            6 | 7 => {
+                format!("INSERT INTO parent VALUES ({x}, {fresh}) ON CONFLICT (id) DO UPDATE SET code = excluded.code")
+            }
+            8 => format!("UPDATE parent SET id = {y} WHERE id = {x}"),
+            9 => format!("UPDATE child SET seat = {seat} WHERE owner = {x}"),
+            10 => format!(
+                "BEGIN; UPDATE child SET friend = {x} WHERE seat = {seat}; INSERT INTO parent VALUES ({y}) ON CONFLICT DO NOTHING; COMMIT"
+            ),
+            // A duplicate for a moment, which a build may or may not meet.
+            _ => {
+                self.attempt(
+                    session,
+                    &format!("UPDATE parent SET code = (SELECT code FROM parent WHERE id = {y}) WHERE id = {x}"),
+                )
+                .await;
+                format!("UPDATE parent SET code = {fresh} WHERE id = {y}")
+            }
+        };
+        self.attempt(session, &sql).await;
+    }
+
+    async fn administer(&self, session: &mut Session, rng: &mut StdRng) {
+        for build in session.index_builds().await.unwrap() {
+            // A collision is as good an end as any.
+            drop(session.continue_build(build).await);
+        }
+        let kind = ["", "UNIQUE", "UNIQUE"][rng.random_range(0..3)];
+        if self.attempt(session, &format!("CREATE {kind} INDEX by_code ON parent (code)")).await.is_some() {
+            self.built.update(|built| built + 1);
+        }
+        let ty = ["bigint", "numeric(12)"][rng.random_range(0..2)];
+        self.attempt(session, &format!("ALTER TABLE parent ALTER code TYPE {ty}")).await;
+        self.sets.update(|sets| sets + 1);
+        let value = self.sets.get() << 32;
+        if self.attempt(session, &format!("SELECT setval('ticket_number_seq', {value})")).await.is_some() {
+            self.floor.set(value);
+        }
+        // Long enough to be judged.
+        for _ in 0..20 {
+            turn().await;
+        }
+        self.attempt(session, "DROP INDEX IF EXISTS by_code").await;
+    }
+}
+
+async fn judge(session: &mut Session) -> Result<(), String> {
+    for (wrong, query) in WRONGS {
+        if let Some(row) = run(session, query).await.unwrap().first() {
+            return Err(format!("{wrong}: {row:?}"));
+        }
+    }
+    let wrong = session.verify_indexes().await.unwrap().into_iter().find(|report| report.missing + report.surplus > 0);
+    wrong.map_or(Ok(()), |report| Err(format!("a wrong entry: {report:?}")))
+}
+
+/// How many indexes were built, or what went wrong.
+fn simulate(seed: u64, fault: Option<Fault>) -> Result<u64, String> {
+    let (memory, told, mut rng) = (MemoryDatabase::new(), &Told::default(), StdRng::seed_from_u64(seed));
+    let mut observer = session(memory.clone());
+    block_on(run(&mut observer, SCHEMA)).unwrap();
+    let start = |number: usize, rng: &mut StdRng| {
+        let mut session = session(Shaky { memory: memory.another_gateway(), fault, commits: Arc::default() });
+        let mut rng = StdRng::from_rng(rng);
+        Box::pin(async move {
+            let level = LEVELS[rng.random_range(0..LEVELS.len())];
+            told.attempt(&mut session, &format!("SET default_transaction_isolation = '{level}'")).await;
+            while told.wrong.borrow().is_none() {
+                if number == 0 {
+                    told.administer(&mut session, &mut rng).await
+                } else {
+                    told.write(&mut session, &mut rng).await
+                }
+            }
+        })
+    };
+    let mut clients: Vec<_> = (0..5).map(|number| start(number, &mut rng)).collect();
+    for step in 1..=3000 {
+        let number = rng.random_range(0..clients.len());
+        if rng.random_ratio(1, 300) {
+            clients[number] = start(number, &mut rng);
+        }
+        clients[number].as_mut().now_or_never();
+        told.wrong.take().map_or(Ok(()), Err)?;
+        if step % 50 == 0 {
+            block_on(judge(&mut observer))?;
+        }
+    }
+    Ok(told.built.get())
+}
+
+#[test]
+fn no_duplicate_no_orphan_no_number_twice_and_no_wrong_entry() {
+    let built: u64 =
+        seeds(30).map(|seed| simulate(seed, None).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"))).sum();
+    assert!(built >= seeds(30).count() as u64, "{built} indexes were built: that proves little");
+}
+
+#[test]
+fn every_planted_fault_is_found() {
+    for (fault, shows_as) in [
+        (Fault::TakenKeysAreOverwritten, "a duplicate"),
+        (Fault::ParentsAreNotValidated, "an orphan"),
+        (Fault::ChildrenAreNotValidated, "an orphan"),
+        (Fault::TablesAreNotCompared, "a wrong entry"),
+        (Fault::BuilderDoesNotLock, "a wrong entry"),
+        (Fault::EntriesOfOthersAreRemoved, "a wrong entry"),
+        (Fault::CountersAreNotLocked, "a number twice"),
+        (Fault::EpochsAreNotCompared, "an outdated number"),
+        (Fault::ConstraintsReadAsClientsDo, "an orphan"),
+    ] {
+        let found = (0..300).any(|seed| simulate(seed, Some(fault)).is_err_and(|wrong| wrong.starts_with(shows_as)));
+        assert!(found, "{fault:?} never showed as {shows_as}");
+    }
+}
+
+#[test]
+fn a_deputy_leaves_a_build_to_whoever_else_works_on_it() {
+    let memory = MemoryDatabase::new();
+    let mut deputy = session(memory.clone());
+    let rows = (1..=900).map(|id| format!("({id})")).collect::<Vec<_>>().join(", ");
+    block_on(run(&mut deputy, &format!("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES {rows}"))).unwrap();
+
+    let mut owner = session(Shaky { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
+    let mut building = Box::pin(run(&mut owner, "CREATE INDEX ON t ((-id))"));
+    let mut seen = Vec::new();
+    while seen.len() < 2 {
+        assert!(building.as_mut().now_or_never().is_none(), "it reports before it ends");
+        seen.extend(block_on(deputy.index_builds()).unwrap());
+        seen.dedup();
+    }
+    drop(building);
+    let ended: Vec<bool> = seen.into_iter().map(|build| block_on(deputy.continue_build(build)).unwrap()).collect();
+    assert_eq!(ended, [false, true]);
+    let reports = block_on(deputy.verify_indexes()).unwrap();
+    assert_eq!((reports[0].entries, reports[0].missing), (900, 0));
+}

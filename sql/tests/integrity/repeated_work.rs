@@ -1,0 +1,162 @@
+//! Reports do not repeat work: a correlated join is not quadratic, and equal groupings are computed once.
+
+use std::sync::Arc;
+
+use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::session::Session;
+
+use crate::reports::{answer, in_session};
+use crate::rows_read::analyze;
+use crate::{Turns, run, session_with_memory};
+
+/// Each part is offered by three suppliers, and each offer was sold twice. Few suppliers offer a rare part.
+const OFFERS: &str = "
+    CREATE TABLE supplier (id int PRIMARY KEY, region int);
+    CREATE TABLE part (id int PRIMARY KEY, name text);
+    CREATE TABLE offer (part int, supplier int, stock int, PRIMARY KEY (part, supplier));
+    CREATE TABLE sale (id int PRIMARY KEY, part int, supplier int, quantity int);
+    CREATE INDEX ON sale (part);
+    INSERT INTO supplier SELECT g, g % 10 FROM generate_series(0, 999) g;
+    INSERT INTO part SELECT g, CASE WHEN g % 41 = 0 THEN 'rare' ELSE 'usual' END || g FROM generate_series(1, 2000) g;
+    INSERT INTO offer SELECT g, (g + n * 337) % 1000, g % 7 FROM generate_series(1, 2000) g, generate_series(1, 3) n;
+    INSERT INTO sale SELECT row_number() OVER (), part, supplier, n FROM offer, generate_series(1, 2) n";
+
+async fn create_offers(session: &mut Session) {
+    run(session, OFFERS).await.unwrap();
+    run(session, "ANALYZE").await.unwrap();
+}
+
+/// The rows that a query reads and its plan. It must have the same answer as `reference`.
+async fn checked_plan(session: &mut Session, sql: &str, reference: &str) -> (u64, String) {
+    assert_eq!(answer(session, sql).await.unwrap(), answer(session, reference).await.unwrap(), "{sql}");
+    analyze(session, sql).await
+}
+
+#[test]
+fn a_correlated_join_does_not_pair_every_outer_row_with_every_inner_row() {
+    in_session(async |session| {
+        create_offers(session).await;
+        let rare = "offer o JOIN part p ON p.id = o.part WHERE name LIKE 'rare%'";
+        let unsold = "stock > (SELECT sum(quantity) FROM sale WHERE part = o.part AND supplier = o.supplier)";
+        let rare_ids = "SELECT id FROM part WHERE name LIKE 'rare%'";
+        for (condition, arithmetic) in [
+            (format!("id IN (SELECT supplier FROM offer o WHERE part IN ({rare_ids}) AND {unsold})"), "count(*) > 0"),
+            (format!("EXISTS (SELECT FROM {rare} AND supplier = s.id AND stock > 3)"), "count(*) > 0"),
+            (format!("NOT EXISTS (SELECT FROM {rare} AND supplier = s.id AND {unsold})"), "count(*) = 0"),
+            (format!("(id < 0 OR EXISTS (SELECT FROM {rare} AND supplier = s.id AND stock > 3))"), "count(*) > 0"),
+            (format!("(SELECT count(*) FROM {rare} AND supplier = s.id AND {unsold}) = 1"), "count(*) = 1"),
+        ] {
+            // The first run does not use the kept rows, so it gets a supplier who has a match.
+            let sql = format!("SELECT id FROM supplier s WHERE region = 3 AND id >= 43 AND {condition} ORDER BY id");
+            let reference = format!(
+                "SELECT s FROM generate_series(43, 999, 10) s WHERE (SELECT {arithmetic} \
+                 FROM generate_series(41, 2000, 41) g, generate_series(1, 3) n \
+                 WHERE (g + n * 337) % 1000 = s AND g % 7 > 3) ORDER BY s"
+            );
+            let (_, plan) = checked_plan(session, &sql, &reference).await;
+            let loops = |text: &str| text.split(')').next().unwrap().parse::<u64>().unwrap();
+            let most = plan.split("loops=").skip(1).map(loops).max().unwrap();
+            assert!(most <= 1000, "96 suppliers have 576 offers, and there are 48 rare parts:\n{plan}");
+        }
+    });
+}
+
+#[test]
+fn conditions_that_can_fail_stay_behind_their_guards() {
+    in_session(async |session| {
+        create_offers(session).await;
+        let inverse = "CREATE FUNCTION inverse(n int) RETURNS int STABLE LANGUAGE plpgsql \
+            AS 'BEGIN RETURN 1 / n; END'";
+        run(session, inverse).await.unwrap();
+        for (subquery, total) in [
+            // The division fails only for supplier 4, who is in another region.
+            ("offer o JOIN part p ON p.id = o.part AND p.id / (o.supplier - 4) < 9999 WHERE o.supplier = s.id", 600),
+            // It fails only for the offers of part 1, which is not among those looked up.
+            ("part p JOIN offer o ON o.part = p.id WHERE p.id = s.id AND stock / (o.part - 1) >= 0", 300),
+            // The subquery is false where the call would fail.
+            (
+                "(SELECT * FROM offer o WHERE (SELECT o.stock > 0 FROM part WHERE id = o.part)) o \
+                 WHERE o.supplier = s.id AND inverse(stock) >= 0",
+                516,
+            ),
+        ] {
+            let sql = format!("SELECT sum((SELECT count(*) FROM {subquery})) FROM supplier s WHERE region = 3");
+            checked_plan(session, &sql, &format!("SELECT {total}::numeric")).await;
+        }
+    });
+}
+
+#[test]
+fn kept_rows_skip_their_subplans_only_if_they_fit_in_memory() {
+    in_session(async |session| {
+        create_offers(session).await;
+        run(session, "ALTER TABLE offer ADD note text").await.unwrap();
+        let sql = "EXPLAIN SELECT (SELECT max(note) FROM offer o WHERE o.supplier = s.id \
+            AND stock > (SELECT length(name) FROM part WHERE id = o.part)) FROM supplier s WHERE region = 3";
+        for (width, keeps_all_rows) in [(1, true), (2000, false)] {
+            run(session, &format!("UPDATE offer SET note = repeat('x', {width})")).await.unwrap();
+            run(session, "ANALYZE offer").await.unwrap();
+            let plan = answer(session, sql).await.unwrap();
+            let (_, kept) = plan.split_once("Materialize").expect(&plan);
+            assert_eq!(!kept.contains("Evaluate subplans"), keeps_all_rows, "{plan}");
+        }
+    });
+}
+
+#[test]
+fn a_correlated_join_that_outgrows_its_memory_has_the_same_answer() {
+    let outcome = async |work_memory| {
+        let session =
+            &mut session_with_memory(MemoryDatabase::default(), super::scratch(), Arc::new(Turns), work_memory);
+        create_offers(session).await;
+        // The statistics still describe short names.
+        run(session, "UPDATE part SET name = name || repeat('x', 20000) WHERE name LIKE 'rare%'").await.unwrap();
+        let sql = "SELECT id, (SELECT left(max(name), 8) FROM offer o JOIN part p ON p.id = o.part \
+            WHERE name LIKE 'rare%' AND supplier = s.id \
+            AND stock > (SELECT sum(quantity) FROM sale WHERE part = o.part AND supplier = o.supplier)) \
+            FROM supplier s WHERE region = 3 ORDER BY id";
+        let (read, plan) = analyze(session, sql).await;
+        let (_, kept) = plan.split_once("Materialize").expect(&plan);
+        assert!(kept.contains(" join"), "{plan}");
+        (answer(session, sql).await.unwrap(), read, plan)
+    };
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+        let (expected, read_once, _) = outcome(64 << 20).await;
+        assert!(expected.contains("rare"), "{expected}");
+        let (spilled, read, plan) = outcome(256 << 10).await;
+        assert!(spilled == expected && plan.contains("Spilled: "), "{plan}");
+        assert!(read <= 2 * read_once, "{read_once} rows were read with enough memory:\n{plan}");
+    });
+}
+
+#[test]
+fn equal_groupings_read_their_table_once() {
+    in_session(async |session| {
+        create_offers(session).await;
+        let totals = "SELECT supplier, sum(quantity * part) total FROM sale GROUP BY supplier";
+        run(session, &format!("CREATE VIEW totals AS {totals}; CREATE TABLE stored AS {totals}")).await.unwrap();
+        for query in [
+            "SELECT * FROM totals WHERE total = (SELECT max(total) FROM totals t WHERE supplier >= 0 OR total > 0)",
+            "SELECT * FROM totals WHERE total > 20000 \
+             UNION ALL (SELECT * FROM totals ORDER BY 2, 1 LIMIT 3) ORDER BY 1",
+            "SELECT a.*, b.* FROM totals a JOIN totals b ON a.total = b.total + 18 ORDER BY 1, 3",
+        ] {
+            for sql in [query.to_owned(), format!("WITH totals AS ({totals}) {query}")] {
+                let (read, plan) = checked_plan(session, &sql, &query.replace("totals", "stored")).await;
+                assert_eq!(read, 12_000, "{plan}");
+            }
+        }
+        for (other, total) in [
+            ("sum(quantity) FROM sale WHERE quantity > 1", 12_000),
+            ("sum(quantity) FROM sale WHERE id > 12000 OR quantity = 1", 6000),
+            ("sum(DISTINCT quantity) FROM sale", 3),
+            ("sum(supplier) FROM sale", 5_994_000),
+            ("sum(stock) FROM offer", 18_000),
+            ("count(quantity) FROM sale", 12_000),
+        ] {
+            let sql = format!("SELECT (SELECT sum(quantity) FROM sale), (SELECT {other})");
+            let (_, plan) = checked_plan(session, &sql, &format!("SELECT 18000::int8, {total}::int8")).await;
+            assert!(!plan.contains("Shared result"), "{plan}");
+        }
+    });
+}
