@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt};
 
 pub use notifications::Notification;
 
@@ -22,10 +22,10 @@ use crate::answer::Notice;
 use crate::board::{Answer, Member, Question, Signal, locked};
 use crate::cancel::{Timer, within};
 use crate::catalog::{Rights, denied};
-use crate::context::SessionCall;
+use crate::context::{GridCall, SessionCall};
 use crate::error::Error;
 use crate::storage::system_rows::{decode, encode};
-use crate::storage::{Database, Transaction, TransactionOptions, blocking};
+use crate::storage::{Database, Transaction, TransactionOptions};
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -77,35 +77,36 @@ impl Coordination {
         self.is_used().then(|| self.state())
     }
 
-    /// What a function does. The thread is held for one attempt, never for a wait.
-    pub(crate) fn call(&self, call: SessionCall<'_>, rights: &Rights) -> Result<Value, Error> {
-        // What PostgreSQL's functions without a result show.
-        let nothing = || Value::text("");
+    /// Runs a function's call. It asks for a lock once, and never waits until that is free.
+    pub(crate) async fn call(&self, call: GridCall, rights: &Rights) -> Result<Value, Error> {
         Ok(match call {
-            SessionCall::Lock { lock, for_transaction, waits } => {
-                let is_held = self.lock(lock, for_transaction, waits)?;
+            GridCall::Lock { lock, for_transaction, waits } => {
+                let is_held = self.lock(lock, for_transaction, waits).await?;
                 if waits { nothing() } else { Value::Bool(is_held) }
             }
-            SessionCall::Unlock(lock) => Value::Bool(self.unlock(lock)),
-            SessionCall::UnlockAll => {
-                self.unlock_all();
-                nothing()
-            }
-            SessionCall::Notify(channel, payload) => self.notify(channel, payload).map(|()| nothing())?,
-            SessionCall::Signal(process_id, signal) => {
-                Value::Bool(blocking(&*self.database, self.signal(process_id, signal, rights))?)
-            }
-            SessionCall::ResetStatements if !rights.is_superuser => {
+            GridCall::Signal(process_id, signal) => Value::Bool(self.signal(process_id, signal, rights).await?),
+            GridCall::ResetStatements if !rights.is_superuser => {
                 return Err(denied("must be superuser to reset statement statistics"));
             }
-            SessionCall::ResetStatements => {
-                blocking(&*self.database, self.reset_statements().map(Ok)).map(|()| nothing())?
+            GridCall::ResetStatements => {
+                self.reset_statements().await;
+                nothing()
             }
-            SessionCall::Blockers(process_id) => {
-                let blockers = blocking(&*self.database, async { Ok(self.waiting().await.blockers_of(process_id)) })?;
+            GridCall::Blockers(process_id) => {
+                let blockers = self.waiting().await.blockers_of(process_id);
                 Value::Array(Arc::new(Array::new(Type::Int32, blockers.into_iter().map(Value::Int32).collect())))
             }
         })
+    }
+
+    /// Runs a function's call that concerns only this session.
+    pub(crate) fn call_local(&self, call: SessionCall<'_>) -> Result<Value, Error> {
+        match call {
+            SessionCall::Unlock(lock) => return Ok(Value::Bool(self.unlock(lock))),
+            SessionCall::UnlockAll => self.unlock_all(),
+            SessionCall::Notify(channel, payload) => self.notify(channel, payload)?,
+        }
+        Ok(nothing())
     }
 
     async fn signal(&self, process_id: i32, signal: Signal, rights: &Rights) -> Result<bool, Error> {
@@ -202,4 +203,9 @@ impl Coordination {
     async fn tell_all(&self, news: &Question) {
         within(&*self.timer, NEWS_PATIENCE, self.ask_all(news).count()).await;
     }
+}
+
+/// The result of PostgreSQL's functions that return `void`.
+fn nothing() -> Value {
+    Value::text("")
 }

@@ -46,6 +46,7 @@ mod table_owner;
 mod triggers;
 mod upsert;
 pub(crate) mod verify;
+mod waits;
 mod window;
 mod write;
 
@@ -212,7 +213,7 @@ impl Run {
             }
             Prerequisite::Exists(select) => Value::Bool(!self.collect(select, transaction, 1).await?.is_empty()),
             Prerequisite::TxidCurrent => Value::Int64(transaction.txid_current().await?),
-            Prerequisite::TxidStatus(id) => match id.eval(&self.scope(), &[])?.as_i64() {
+            Prerequisite::TxidStatus(id) => match evaluate::values(&[id], &[], self, transaction).await?[0].as_i64() {
                 Some(id) => Value::from(database.txid_status(id).await?),
                 None => Value::Null,
             },

@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 
 use crate::board::{Board, locked as lock};
 use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};
@@ -263,13 +262,6 @@ impl Database for MemoryDatabase {
 
     fn sequence_blocks(&self) -> &SequenceBlocks {
         &self.blocks
-    }
-
-    fn block_on(&self, work: BoxFuture<'_, ()>) {
-        // On a thread of its own: executors cannot be nested.
-        std::thread::scope(|scope| {
-            scope.spawn(|| futures::executor::block_on(work));
-        });
     }
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {

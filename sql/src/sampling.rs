@@ -19,9 +19,7 @@ pub use schedule::{Budget, SampleKind, Schedule};
 
 use crate::catalog::{Index, Statistics, Table};
 use crate::error::Error;
-use crate::storage::{
-    Database, Placement, RangeRows, RangeScan, ReadExtent, Transaction, TransactionOptions, blocking,
-};
+use crate::storage::{Database, Placement, RangeRows, RangeScan, ReadExtent, Transaction, TransactionOptions};
 use crate::table_statistics::{Origin, Purpose, TableStatistics};
 use crate::value::timestamp_from_system;
 
@@ -93,7 +91,7 @@ pub async fn table_statistics(table: &Table, source: &mut dyn Source) -> Result<
 
 /// Estimates for a caller that cannot wait for the background sampler: the cached ones if they are recent, or else a
 /// new sample of the committed rows. That is cached only where a background sampler will keep it fresh.
-pub(crate) fn recent_statistics(database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
+pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
     let cache = &database.gateways().board().estimates;
     let oldest = timestamp_from_system(SystemTime::now() - RECENT);
     let is_recent = |cached: &Arc<TableStatistics>| cached.manual.last.max(cached.automatic.last) >= Some(oldest);
@@ -101,7 +99,7 @@ pub(crate) fn recent_statistics(database: &dyn Database, table: &Table) -> Resul
         return Ok(cached);
     }
     let started = Instant::now();
-    let estimates = blocking(database, async {
+    let estimates = {
         let mut snapshot = database.begin(&TransactionOptions::default())?;
         snapshot.only_reads(ReadExtent::Block);
         // The newest rows may hold enum labels that the caller's definition of the table lacks.
@@ -109,8 +107,8 @@ pub(crate) fn recent_statistics(database: &dyn Database, table: &Table) -> Resul
         let is_same =
             |newest: &&Arc<Table>| newest.storage_id == table.storage_id && newest.layout.len() == table.layout.len();
         let table = catalog.table_by_id(table.id).filter(is_same).map_or(table, |newest| &**newest);
-        table_statistics(table, &mut TransactionSource::new(&mut *snapshot, table)).await
-    })?;
+        table_statistics(table, &mut TransactionSource::new(&mut *snapshot, table)).await?
+    };
     if cache.is_automatic() {
         store(database, table, estimates.clone(), Origin::Automatic { started });
     }

@@ -4,8 +4,8 @@
 //! block of an epoch that was the newest at some time in its statement. It learns that by asking a leader, or, for an INSERT that can be repeated
 //! unseen, by having the transaction compare the epoch together with the catalog, which costs no message.
 //!
-//! Expressions are evaluated without waiting. So what a statement is known to need is fetched before it ([`Numbers::prepare`]), and only what
-//! runs out in its middle holds a thread ([`blocking`]).
+//! A block is fetched before each statement that is known to need one ([`Numbers::prepare`]), so `nextval` waits only
+//! when that block runs out.
 
 mod counter;
 mod temporary;
@@ -18,7 +18,7 @@ pub(crate) use counter::{is_counted_in, position, restore};
 use crate::catalog::{Catalog, Sequence};
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
-use crate::storage::{Block, Database, Transaction, blocking};
+use crate::storage::{Block, Database, Transaction};
 
 /// What a session knows of sequences.
 #[derive(Debug, Default)]
@@ -98,15 +98,20 @@ impl Numbers {
         Ok(())
     }
 
-    /// `nextval`.
-    pub(crate) fn next(&self, database: &dyn Database, sequence: &Sequence) -> Result<i64, Error> {
+    /// `nextval`, if it needs no wait.
+    pub(crate) fn try_next(&self, database: &dyn Database, sequence: &Sequence) -> Result<Option<i64>, Error> {
         if sequence.is_temporary() {
-            return self.known().next_temporary(sequence);
+            return self.known().next_temporary(sequence).map(Some);
         }
+        Ok(self.draw(database, sequence))
+    }
+
+    /// `nextval`.
+    pub(crate) async fn next(&self, database: &dyn Database, sequence: &Sequence) -> Result<i64, Error> {
         loop {
-            match self.draw(database, sequence) {
+            match self.try_next(database, sequence)? {
                 Some(number) => return Ok(number),
-                None => blocking(database, self.prepare(database, sequence))?,
+                None => self.prepare(database, sequence).await?,
             }
         }
     }
@@ -125,7 +130,7 @@ impl Numbers {
     }
 
     /// `setval`. Errors: 22003, and those of transactions.
-    pub(crate) fn set(
+    pub(crate) async fn set(
         &self,
         database: &dyn Database,
         sequence: &Sequence,
@@ -141,7 +146,7 @@ impl Numbers {
         if sequence.is_temporary() {
             self.known().temporary.insert(sequence.counter, (value, called));
         } else {
-            let epoch = blocking(database, counter::set(database, sequence, value, called))?;
+            let epoch = counter::set(database, sequence, value, called).await?;
             database.sequence_blocks().of(sequence.counter).block().take_if(|block| block.epoch < epoch);
             self.known().epochs.insert(sequence.counter, epoch);
         }

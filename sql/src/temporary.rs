@@ -21,7 +21,7 @@ use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::OnCommit;
 use crate::sampling::{self, Probe, Source};
-use crate::storage::{Database, RangeRows, blocking};
+use crate::storage::RangeRows;
 use crate::table_statistics::TableStatistics;
 
 /// A session's temporary objects.
@@ -124,9 +124,9 @@ impl TemporaryStore {
     }
 
     /// Samples a table's present rows.
-    pub(crate) fn sample(&self, database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
+    pub(crate) async fn sample(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
         let mut rows = self.state().current.clone();
-        blocking(database, sampling::table_statistics(table, &mut rows)).map(Arc::new)
+        sampling::table_statistics(table, &mut rows).await.map(Arc::new)
     }
 }
 

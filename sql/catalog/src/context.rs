@@ -32,9 +32,20 @@ pub enum SequenceCall {
     Position(u32, bool),
 }
 
-/// What a function wants of other sessions, or has for them.
+/// A function's change to its session, which other sessions learn of later.
 #[derive(Clone, Copy, Debug)]
 pub enum SessionCall<'a> {
+    /// `pg_advisory_unlock`.
+    Unlock(AdvisoryLock),
+    /// `pg_advisory_unlock_all`.
+    UnlockAll,
+    /// `pg_notify`, with channel and payload.
+    Notify(&'a str, &'a str),
+}
+
+/// A function's request that other instances have to answer.
+#[derive(Clone, Copy, Debug)]
+pub enum GridCall {
     /// `pg_advisory_lock` and its kin.
     Lock {
         /// Which, and how.
@@ -44,12 +55,6 @@ pub enum SessionCall<'a> {
         /// It is waited for, and not tried.
         waits: bool,
     },
-    /// `pg_advisory_unlock`.
-    Unlock(AdvisoryLock),
-    /// `pg_advisory_unlock_all`.
-    UnlockAll,
-    /// `pg_notify`, with channel and payload.
-    Notify(&'a str, &'a str),
     /// `pg_cancel_backend` and `pg_terminate_backend`.
     Signal(i32, Signal),
     /// `pg_blocking_pids`.
@@ -112,7 +117,7 @@ pub trait EvalContext: Send + Sync {
     /// All databases, each with the role that owns it.
     ///
     /// # Errors
-    /// 40001 if too many statements are waiting.
+    /// 0A000 unless the caller is awaited.
     fn databases(&self) -> Result<Vec<(DatabaseInfo, Option<String>)>, Error> {
         Ok(vec![(DatabaseInfo::new(self.database_oid(), self.database()), None)])
     }
@@ -136,7 +141,7 @@ pub trait EvalContext: Send + Sync {
     /// The number of full scans of the table with this OID, by all gateways.
     ///
     /// # Errors
-    /// 40001 if too many statements are waiting.
+    /// 0A000 unless the caller is awaited.
     fn table_scans(&self, _oid: u32) -> Result<u64, Error> {
         Ok(0)
     }
@@ -173,11 +178,18 @@ pub trait EvalContext: Send + Sync {
     fn call_routine(&self, call: &RoutineCall, _arguments: Vec<Value>) -> Result<Vec<Value>, Error> {
         Err(Error::unsupported(format_args!("calling {}() outside a session", call.routine.name), ""))
     }
-    /// Calls that concern other sessions.
+    /// Calls that concern other sessions and need no wait.
     ///
     /// # Errors
-    /// 22023, 54000, 55P03, and those of transactions.
+    /// 22023 and 54000.
     fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
+        Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// Calls that wait for other instances.
+    ///
+    /// # Errors
+    /// 55P03, those of transactions, and 0A000 unless the caller is awaited.
+    fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
         Err(Error::internal(format!("{call:?} outside a session")))
     }
     /// A stored expression over a table as PostgreSQL prints it; `ty` is that of the column which it fills.

@@ -21,7 +21,6 @@ use std::sync::atomic::AtomicU64;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 
 pub use blocks::Block;
 pub use blocks::SequenceBlocks;
@@ -223,8 +222,6 @@ pub trait Database: Send + Sync {
     }
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;
-    /// Holds the calling thread until `work` is done, while other sessions go on. Where too many threads are held already, `work` is dropped.
-    fn block_on(&self, work: BoxFuture<'_, ()>);
 }
 
 /// The true catalog of a transaction, which relies on all of it from then on.
@@ -241,16 +238,6 @@ pub async fn current_catalog(transaction: &mut dyn Transaction) -> Result<Arc<Ca
 pub async fn locked_catalog(transaction: &mut dyn Transaction, objects: &[u32]) -> Result<Arc<Catalog>, Error> {
     transaction.lock_catalog(objects).await?;
     transaction.catalog().await
-}
-
-/// Waits for `work` where nothing can be awaited: within an expression.
-pub fn blocking<T: Send>(
-    database: &dyn Database,
-    work: impl Future<Output = Result<T, Error>> + Send,
-) -> Result<T, Error> {
-    let mut result = None;
-    database.block_on(Box::pin(async { result = Some(work.await) }));
-    result.unwrap_or_else(|| Err(Error::retry("too many statements are waiting for sequences or locks at once")))
 }
 
 /// Runs a small transaction of SQL's own, and again while it loses races. Those wait for locks, so there is no pause between attempts.

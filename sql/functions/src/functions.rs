@@ -363,6 +363,8 @@ pub struct FunctionSig {
     pub volatility: Volatility,
     /// Whether NULL for any argument gives NULL without a call.
     pub strict: bool,
+    /// It may wait for other instances, so the executor has to await it.
+    pub waits: bool,
     /// Whether the last argument is an array whose elements are the variadic arguments.
     pub spreads_array: bool,
     /// The first feature level whose binaries have it.
@@ -396,7 +398,8 @@ impl FunctionSig {
     /// An immutable, strict function that binaries before feature level 3 lack.
     pub fn new(name: &str, arguments: Vec<Type>, result: Type, body: Body) -> FunctionSig {
         let (name, volatility) = (name.to_owned(), Volatility::Immutable);
-        FunctionSig { name, arguments, result, volatility, strict: true, spreads_array: false, feature_level: 3, body }
+        let (strict, waits, spreads_array) = (true, false, false);
+        FunctionSig { name, arguments, result, volatility, strict, waits, spreads_array, feature_level: 3, body }
     }
 
     /// The result of a set-returning function with these values as its rows.

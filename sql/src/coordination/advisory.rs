@@ -15,7 +15,7 @@ use crate::board::{AdvisoryLock, Answer, Question, Termination, Token};
 use crate::cancel::within;
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{LOCK_NAME_BYTES, SystemRow, decode, encode};
-use crate::storage::{Durability, ReadMode, Scan, StoredRow, Transaction, blocking, repeated};
+use crate::storage::{Durability, ReadMode, Scan, StoredRow, Transaction, repeated};
 
 /// Advisory locks of one session.
 const LOCKS_MAX: usize = 10_000;
@@ -110,11 +110,11 @@ impl Coordination {
     }
 
     /// Whether it is held now. 55P03 instead of `false` if it `waits`: then it is [`Coordination::wanted`].
-    pub(super) fn lock(&self, lock: AdvisoryLock, for_transaction: bool, waits: bool) -> Result<bool, Error> {
+    pub(super) async fn lock(&self, lock: AdvisoryLock, for_transaction: bool, waits: bool) -> Result<bool, Error> {
         // From here on the session has something to give up.
         drop(self.state());
         let is_held = self.member.posted().claims.get(&lock) == Some(&true);
-        if !is_held && blocking(&*self.database, self.take(lock))?.is_some() {
+        if !is_held && self.take(lock).await?.is_some() {
             if !waits {
                 return Ok(false);
             }

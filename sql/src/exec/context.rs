@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use futures::FutureExt as _;
 use quorate_levels::Feature;
 use quorate_sql_catalog::row_identifiers::RowIdentifiers;
 
@@ -13,11 +12,12 @@ use super::cursor_rows::CursorRows;
 use super::deferred::Deferred;
 use super::routines::{Nesting, RoutineState, TopLevel};
 use super::spill::{Spool, SpoolSpace};
+use super::waits::{Request, Waits};
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, denied, oids};
-use crate::context::{Endpoints, EvalContext, SequenceCall, SessionCall};
+use crate::context::{Endpoints, EvalContext, GridCall, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
 use crate::databases::{Ctype, DatabaseInfo};
@@ -32,7 +32,7 @@ use crate::scratch::Scratch;
 use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, Settings, View, check_privilege};
 use crate::statistics::{Shown, StatementUse, TableUse};
-use crate::storage::{Database, blocking, repeated};
+use crate::storage::{Database, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::{EnumLabel, Type};
 use crate::value::Value;
@@ -60,6 +60,8 @@ pub struct StatementContext {
     pub(crate) remembered: Arc<Remembered>,
     pub(crate) top_level: Arc<TopLevel>,
     pub(crate) nesting: Nesting,
+    /// Set only while an [attempt](super::waits) is repeated.
+    pub(crate) waits: Option<Arc<Mutex<Waits>>>,
 }
 
 /// What statements leave to the later ones of their session.
@@ -253,7 +255,9 @@ impl EvalContext for StatementContext {
         let Some(databases) = self.database.databases() else {
             return Ok(vec![(DatabaseInfo::new(self.database_oid(), self.database()), None)]);
         };
-        let mut owners = blocking(&*self.database, databases.owners().map(Ok))?;
+        let source = databases.clone();
+        let owners = self.awaited(Request::DatabaseOwners, async move |_| Ok(source.owners().await))?;
+        let mut owners = owners.unwrap_or_default();
         Ok(databases.list().into_iter().map(|info| (info.clone(), owners.remove(&info.oid))).collect())
     }
 
@@ -353,16 +357,31 @@ impl EvalContext for StatementContext {
             SequenceCall::Set(oid, ..) if self.read_only && !find(oid)?.is_temporary() => {
                 return Err(Error::read_only("setval()"));
             }
-            SequenceCall::Next(oid) => numbers.next(database, find(oid)?)?,
-            SequenceCall::Set(oid, value, called) => {
-                numbers.set(database, find(oid)?, value, called).map(|()| value)?
+            SequenceCall::Next(oid) => {
+                let sequence = find(oid)?;
+                // A repeated attempt has its number already, or has asked for it.
+                if !self.is_repeated_attempt()
+                    && let Some(number) = numbers.try_next(database, sequence)?
+                {
+                    return Ok(number.into());
+                }
+                let sequence = sequence.clone();
+                self.awaited(Request::Call, async move |it| it.remembered.numbers.next(&*it.database, &sequence).await)?
             }
-            SequenceCall::Current(oid) => numbers.current(find(oid)?)?,
-            SequenceCall::Last => numbers.last(&self.catalog)?,
-            SequenceCall::Position(oid, anyway) => match blocking(database, numbers.position(database, find(oid)?))? {
-                (last, called) if called || anyway => last,
-                _ => return Ok(Value::Null),
-            },
+            SequenceCall::Set(oid, value, called) => {
+                let sequence = find(oid)?.clone();
+                let set =
+                    async move |it: Self| it.remembered.numbers.set(&*it.database, &sequence, value, called).await;
+                self.awaited(Request::Call, set)?.map(|()| value)
+            }
+            SequenceCall::Current(oid) => Some(numbers.current(find(oid)?)?),
+            SequenceCall::Last => Some(numbers.last(&self.catalog)?),
+            SequenceCall::Position(oid, anyway) => {
+                let sequence = find(oid)?.clone();
+                let read = async move |it: Self| it.remembered.numbers.position(&*it.database, &sequence).await;
+                let position = self.awaited(Request::SequencePosition(oid), read)?;
+                position.and_then(|(last, called)| (called || anyway).then_some(last))
+            }
         };
         Ok(number.into())
     }
@@ -372,7 +391,12 @@ impl EvalContext for StatementContext {
     }
 
     fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
-        self.remembered.coordination.call(call, &*self.rights()?)
+        self.remembered.coordination.call_local(call)
+    }
+
+    fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
+        let rights = self.rights()?;
+        Ok(self.awaited(Request::Call, async move |it| it.remembered.coordination.call(call, &rights).await)?.into())
     }
 
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
@@ -412,10 +436,16 @@ impl EvalContext for StatementContext {
     }
 
     fn sampled_statistics(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
-        if table.is_temporary() {
-            return self.remembered.temporary.sample(&*self.database, table);
-        }
-        crate::sampling::recent_statistics(&*self.database, table)
+        let table =
+            self.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a sampled table is missing"))?.clone();
+        let sample = self.awaited(Request::TableSample(table.id), async move |it| {
+            if table.is_temporary() {
+                it.remembered.temporary.sample(&table).await
+            } else {
+                crate::sampling::recent_statistics(&*it.database, &table).await
+            }
+        })?;
+        Ok(sample.unwrap_or_default())
     }
 
     fn grid_semantics(&self) -> Semantics {
@@ -438,23 +468,28 @@ impl EvalContext for StatementContext {
 
 impl virtual_tables::Gateways for StatementContext {
     fn sessions(&self) -> Result<Vec<Shown>, Error> {
-        blocking(&*self.database, self.remembered.coordination.sessions().map(Ok))
+        self.awaited(Request::Sessions, async |it| Ok(it.remembered.coordination.sessions().await))
+            .map(Option::unwrap_or_default)
     }
 
     fn session_defaults(&self) -> Result<Vec<crate::board::SessionDefault>, Error> {
-        blocking(&*self.database, self.remembered.coordination.stored_defaults())
+        self.awaited(Request::SessionDefaults, async |it| it.remembered.coordination.stored_defaults().await)
+            .map(Option::unwrap_or_default)
     }
 
     fn locks(&self) -> Result<Vec<Lock>, Error> {
-        blocking(&*self.database, self.remembered.coordination.locks().map(Ok))
+        self.awaited(Request::Locks, async |it| Ok(it.remembered.coordination.locks().await))
+            .map(Option::unwrap_or_default)
     }
 
     fn statements(&self) -> Result<Vec<StatementUse>, Error> {
-        blocking(&*self.database, self.remembered.coordination.statements().map(Ok))
+        self.awaited(Request::Statements, async |it| Ok(it.remembered.coordination.statements().await))
+            .map(Option::unwrap_or_default)
     }
 
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
-        blocking(&*self.database, self.remembered.coordination.tables().map(Ok))
+        self.awaited(Request::TableUse, async |it| Ok(it.remembered.coordination.tables().await))
+            .map(Option::unwrap_or_default)
     }
 }
 
@@ -559,7 +594,7 @@ impl StatementContext {
         self.remembered.deferred()
     }
 
-    /// The `wanted` columns of a system table, for the selected objects or for all.
+    /// The `wanted` columns of a system table, for the selected objects or for all. Some tables [wait](super::waits).
     pub(super) fn virtual_rows(
         &self,
         table: &VirtualTable,
@@ -567,8 +602,9 @@ impl StatementContext {
         selection: Option<&Selection>,
     ) -> Result<Vec<crate::value::Row>, Error> {
         let builds = || {
-            let all = blocking(&*self.database, repeated(|| Build::all(&*self.database)))?;
+            let all = self.awaited(Request::IndexBuilds, async |it| repeated(|| Build::all(&*it.database)).await)?;
             Ok(all
+                .unwrap_or_default()
                 .into_iter()
                 .map(|Build { table, index, process_id, rows_done, .. }| Progress {
                     table,
@@ -582,7 +618,9 @@ impl StatementContext {
             context: self,
             builds: &builds,
             others: self,
-            epochs: &|| blocking(&*self.database, self.database.epochs()),
+            epochs: &|| {
+                self.awaited(Request::Epochs, async |it| it.database.epochs().await).map(Option::unwrap_or_default)
+            },
             catalog: &self.catalog,
             selection,
             settings: &self.settings,

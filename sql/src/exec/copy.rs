@@ -28,10 +28,8 @@ pub struct CopyInState {
     input: CopyInput,
     writer: Box<RowWriter>,
     defaults: Vec<Value>,
-    /// Columns whose defaults differ from row to row, such as `gen_random_uuid()`.
-    volatile: Vec<usize>,
-    /// Columns whose defaults call routines.
-    calling: Vec<usize>,
+    /// The columns whose defaults are evaluated for each row.
+    per_row: Vec<usize>,
     /// Whether a default, a check or a trigger may run a VOLATILE routine, which must see the earlier rows.
     has_effects: bool,
     triggers: Option<Box<Triggers>>,
@@ -48,14 +46,13 @@ impl CopyInState {
     /// What evaluating defaults reports.
     pub fn new(plan: &CopyInPlan, run: &Run) -> Result<CopyInState, Error> {
         let once = |default: &Expr| {
-            if default.is_volatile() || default.calls_routine() {
+            if default.is_volatile() || default.must_await() {
                 Ok(Value::Null)
             } else {
                 default.eval(&run.scope(), &[])
             }
         };
-        let (calling, plain): (Vec<_>, Vec<_>) =
-            (0..plan.defaults.len()).partition(|column| plan.defaults[*column].calls_routine());
+        let is_per_row = |column: &usize| plan.defaults[*column].is_volatile() || plan.defaults[*column].must_await();
         // A savepoint cannot recover from a duplicate key that only the commit finds.
         let check = if run.context.nesting.below_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
         let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run);
@@ -75,8 +72,7 @@ impl CopyInState {
             input: CopyInput::new(plan, &run.context.format),
             writer,
             defaults: plan.defaults.iter().map(once).collect::<Result<_, _>>()?,
-            volatile: plain.into_iter().filter(|column| plan.defaults[*column].is_volatile()).collect(),
-            calling,
+            per_row: (0..plan.defaults.len()).filter(is_per_row).collect(),
             has_effects,
             triggers,
             partitions,
@@ -150,7 +146,7 @@ impl CopyInState {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        for column in &self.calling {
+        for column in &self.per_row {
             let default = &plan.defaults[*column..=*column];
             row[*column] = Box::pin(evaluate::values(default, &[], run, transaction)).await?.swap_remove(0);
         }
@@ -186,13 +182,7 @@ impl CopyInState {
 
     /// The next line as a whole row.
     fn row(&mut self, plan: &CopyInPlan, run: &Run, last: bool) -> Result<Option<Vec<Value>>, Error> {
-        let Some(mut row) = self.input.next_row(plan, &self.defaults, &run.context, last)? else {
-            return Ok(None);
-        };
-        for column in &self.volatile {
-            row[*column] = plan.defaults[*column].eval(&run.scope(), &[])?;
-        }
-        Ok(Some(row))
+        self.input.next_row(plan, &self.defaults, &run.context, last)
     }
 
     fn in_context(&self, plan: &CopyInPlan, error: Error) -> Error {

@@ -1,8 +1,9 @@
-//! Evaluates expressions that call user-defined routines.
+//! Evaluates expressions that call user-defined routines, or built-in functions that [wait](super::waits).
 //!
 //! CASE, COALESCE, AND and OR evaluate only the operands that they reach. For any other form, the calls and the
 //! volatile functions below it run first, from left to right, and the synchronous evaluator does the rest.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -11,7 +12,7 @@ use futures::future::BoxFuture;
 use super::source::polled_deeper;
 use super::{Frame, Reader, Run, StatementContext, routines};
 use crate::error::Error;
-use crate::functions::{domain_violation, logic};
+use crate::functions::{Volatility, domain_violation, logic};
 use crate::parse::parse_in;
 use crate::plan::Plan;
 use crate::plan::binder::Prerequisite;
@@ -23,7 +24,7 @@ use crate::value::{Row, Value};
 
 /// Evaluates expressions over `row`, in order.
 pub(crate) async fn values(
-    exprs: &[Expr],
+    exprs: &[impl Borrow<Expr>],
     row: &[Value],
     run: &Run,
     transaction: &mut dyn Transaction,
@@ -33,14 +34,14 @@ pub(crate) async fn values(
 
 /// As [`values`], within a query.
 pub(super) async fn all(
-    exprs: &[Expr],
+    exprs: &[impl Borrow<Expr>],
     row: &[Value],
     frame: &Frame<'_>,
     reader: &mut Reader<'_>,
 ) -> Result<Row, Error> {
     let mut values = Vec::with_capacity(exprs.len());
     for expr in exprs {
-        values.push(value(expr, row, frame, reader).await?);
+        values.push(value(expr.borrow(), row, frame, reader).await?);
     }
     Ok(values)
 }
@@ -52,11 +53,24 @@ pub(super) async fn value(
     frame: &Frame<'_>,
     reader: &mut Reader<'_>,
 ) -> Result<Value, Error> {
-    if expr.calls_routine() {
-        polled_deeper(form(expr, row, frame, reader)).await
-    } else {
-        expr.eval(&frame.scope(), row)
+    let (mut has_calls, mut waiting, mut has_other_effects) = (false, 0, false);
+    expr.walk(&mut |part| match part {
+        Expr::Call(..) => has_calls = true,
+        Expr::Function(function, _) if function.waits => waiting += 1,
+        Expr::Function(function, _) => has_other_effects |= function.volatility == Volatility::Volatile,
+        _ => {}
+    });
+    match (has_calls, waiting) {
+        (false, 0) => expr.eval(&frame.scope(), row),
+        // The usual case, such as the default of a serial column.
+        (false, 1) if !has_other_effects => attempt(expr, row, frame, reader).await,
+        _ => polled_deeper(form(expr, row, frame, reader)).await,
     }
+}
+
+/// Evaluates an expression that can be repeated while its one waiting function waits.
+async fn attempt(expr: &Expr, row: &[Value], frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Value, Error> {
+    frame.context.attempt(Some(reader), |context| expr.eval(&Scope { context, ..frame.scope() }, row)).await
 }
 
 fn form<'a, 'r: 'a>(
@@ -114,7 +128,11 @@ fn form<'a, 'r: 'a>(
                 let (rest, inputs) = split(expr, row.len());
                 let mut wider = row.to_vec();
                 wider.extend(all(&inputs, row, frame, reader).await?);
-                rest.eval(&frame.scope(), &wider)
+                if rest.is_awaited() {
+                    attempt(&rest, &wider, frame, reader).await
+                } else {
+                    rest.eval(&frame.scope(), &wider)
+                }
             }
         }
     }
@@ -123,16 +141,12 @@ fn form<'a, 'r: 'a>(
 
 /// Takes the parts whose order matters out of `expr`. The rest reads their values as columns from `width` on.
 fn split(expr: &Expr, width: usize) -> (Expr, Vec<Expr>) {
-    let (mut rest, mut inputs) = (expr.clone(), Vec::new());
+    let (mut rest, mut inputs, mut is_root) = (expr.clone(), Vec::new(), true);
     rest.rewrite(&mut |part| {
         let is_input = match part {
-            Expr::Call(..)
-            | Expr::And(_)
-            | Expr::Or(_)
-            | Expr::Coalesce(_)
-            | Expr::Case { .. }
-            | Expr::CaseOf { .. } => true,
-            _ => part.is_volatile() && !part.calls_routine(),
+            _ if std::mem::take(&mut is_root) => false,
+            Expr::And(_) | Expr::Or(_) | Expr::Coalesce(_) | Expr::Case { .. } | Expr::CaseOf { .. } => true,
+            _ => part.is_awaited() || (part.is_volatile() && !part.must_await()),
         };
         is_input.then(|| {
             inputs.push(part.clone());
@@ -222,7 +236,7 @@ impl StoredEvaluator {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<Value, Error> {
-        if !context.catalog.has_routines() || !expr.calls_routine() {
+        if !expr.must_await() {
             return expr.eval(&Scope::of(context), row);
         }
         let run = match &mut self.run {
@@ -231,6 +245,13 @@ impl StoredEvaluator {
         };
         Box::pin(value(expr, row, &Frame::new(run), &mut Reader::Direct(transaction))).await
     }
+}
+
+/// Evaluates an expression outside a transaction. A routine that reads a table fails.
+pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext) -> Result<Value, Error> {
+    let mut context = context.clone();
+    context.nesting.has_no_tables = true;
+    StoredEvaluator::default().value(expr, &[], &context, &mut routines::NoTables).await
 }
 
 /// The execution of a trivial query in `context`.

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use super::cte::{self, CteRequest};
 use super::{Meter, Run, evaluate};
 use crate::error::Error;
+use crate::exec::waits::{Response, Wait};
 use crate::plan::routine_call::Callee;
 use crate::storage::{Placement, RangeRows, RangeScan, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
 use crate::value::{Row, Value};
@@ -141,6 +142,15 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Awaits a function's request. It may hold a lock that others need, so no batched run is suspended in it.
+    pub(super) fn wait(&mut self, wait: Wait) -> BoxFuture<'_, Result<Response, Error>> {
+        match self {
+            Reader::Direct(_) => wait,
+            Reader::Batched(batcher) => Box::pin(batcher.ask(move |queue, reply| queue.waits.push((wait, reply)))),
+            Reader::Metered(inner, _) => inner.wait(wait),
+        }
+    }
+
     /// Computes further rows of one of the statement's CTEs. That always reads the transaction directly, so no batched
     /// run is ever suspended or dropped in the middle of it.
     pub(super) fn advance_cte<'f>(
@@ -195,6 +205,7 @@ struct Queue {
     ranges: Vec<(RangeScan, Reply<Vec<RangeRows>>)>,
     scans: Vec<ScanRequest>,
     calls: Vec<(Arc<Callee>, Row, Reply<Value>)>,
+    waits: Vec<(Wait, Reply<Response>)>,
     ctes: Vec<(usize, CteRequest, Reply<()>)>,
 }
 
@@ -248,6 +259,7 @@ impl Batcher {
                             && queue.ranges.is_empty()
                             && queue.scans.is_empty()
                             && queue.calls.is_empty()
+                            && queue.waits.is_empty()
                             && queue.ctes.is_empty();
                         return if is_idle { Poll::Pending } else { Poll::Ready(None) };
                     }
@@ -265,8 +277,12 @@ impl Batcher {
     async fn flush(&self, run: &Run, reader: &mut Reader<'_>) -> Result<(), Error> {
         let calls = std::mem::take(&mut self.queue().calls);
         let ctes = std::mem::take(&mut self.queue().ctes);
-        if !calls.is_empty() || !ctes.is_empty() {
+        let waits = std::mem::take(&mut self.queue().waits);
+        if !calls.is_empty() || !ctes.is_empty() || !waits.is_empty() {
             // The reads wait, so that those which follow the calls can join them.
+            for (wait, reply) in waits {
+                drop(reply.send(reader.wait(wait).await?));
+            }
             for (callee, arguments, reply) in calls {
                 drop(reply.send(reader.call(&callee, arguments, run).await?));
             }

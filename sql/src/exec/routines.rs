@@ -63,14 +63,20 @@ pub(crate) fn call_without_tables(
     let (mut context, mut transaction) = (context.clone(), NoTables);
     context.nesting.has_no_tables = true;
     let mut work = pin!(on_growing_stack(invoke(call, arguments, &context, &mut transaction).boxed()));
-    // Without storage, the work is pending only to yield.
-    loop {
-        if let Poll::Ready(result) = work.as_mut().poll(&mut Context::from_waker(futures::task::noop_waker_ref())) {
-            return result;
-        }
-        check_interrupt()?;
-        std::thread::yield_now();
+    let mut poll = || work.as_mut().poll(&mut Context::from_waker(futures::task::noop_waker_ref()));
+    if let Poll::Ready(result) = poll() {
+        return result;
     }
+    // It runs long, or it is wrongly declared IMMUTABLE and waits for a sequence or a lock.
+    quorate_budget::aside(|| {
+        loop {
+            if let Poll::Ready(result) = poll() {
+                return result;
+            }
+            check_interrupt()?;
+            std::thread::yield_now();
+        }
+    })
 }
 
 async fn invoke(

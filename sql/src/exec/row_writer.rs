@@ -245,7 +245,7 @@ impl RowWriter {
         }
         check_not_null(&target.table, row)?;
         for (check, condition) in target.table.checks.iter().zip(&target.checks) {
-            let holds = if condition.calls_routine() {
+            let holds = if condition.must_await() {
                 self.evaluator.value(condition, row, context, transaction).await?
             } else {
                 check.semantics.or_on_invalid_regex(|| condition.eval(&scope, row))?

@@ -13,7 +13,7 @@ use super::operator::OperatorState;
 use super::pushdown::Pushed;
 pub(super) use super::reader::KEYS_AT_ONCE;
 use super::reader::RangeReader;
-use super::{BATCH_ROWS, Frame, Reader, SelectStream};
+use super::{BATCH_ROWS, Frame, Reader, SelectStream, StatementContext};
 use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -26,6 +26,7 @@ use crate::plan::system_lookup::SystemLookup;
 use crate::statistics::TableUse;
 use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
+use crate::virtual_tables::Selection;
 
 /// Most keys that IN lists may multiply to.
 pub(super) const KEYS_MAX: usize = 100_000;
@@ -79,6 +80,8 @@ pub(super) enum SourceState {
     Values(usize),
     Series(Option<Series>),
     Rows(std::vec::IntoIter<Row>),
+    /// A system table whose rows have not been computed yet.
+    Virtual(Option<Box<Selection>>),
     /// Kept rows, and how many have been given.
     Kept(Arc<Vec<Row>>, usize),
     Cte(CteReader),
@@ -110,7 +113,7 @@ impl SourceState {
             Source::Virtual(table, wanted) => {
                 let lookup = plan.filter.as_ref().and_then(|filter| SystemLookup::of(*table, wanted, filter));
                 let selection = lookup.and_then(|lookup| lookup.select(&run.context.catalog, &run.scope()));
-                SourceState::Rows(run.context.virtual_rows(table, wanted, selection.as_ref())?.into_iter())
+                SourceState::Virtual(selection.map(Box::new))
             }
             Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
             Source::Cte(_) => SourceState::Cte(CteReader::new(limit)),
@@ -151,7 +154,9 @@ impl SourceState {
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
             SourceState::Kept(rows, given) => rows.len() == *given,
-            SourceState::Values(_) | SourceState::Operator(_) | SourceState::Locked(_) => false,
+            SourceState::Values(_) | SourceState::Virtual(_) | SourceState::Operator(_) | SourceState::Locked(_) => {
+                false
+            }
         }
     }
 
@@ -163,6 +168,10 @@ impl SourceState {
         storage: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
+        if let (SourceState::Virtual(selection), Source::Virtual(table, wanted)) = (&*self, source) {
+            let rows = |context: &StatementContext| context.virtual_rows(table, wanted, selection.as_deref());
+            *self = SourceState::Rows(Box::pin(run.context.attempt(Some(storage), rows)).await?.into_iter());
+        }
         match (self, source) {
             (SourceState::OneRow(left), _) => Ok(std::mem::take(left).then(|| vec![Vec::new()])),
             (SourceState::Values(place), Source::Values(rows)) => {
@@ -171,17 +180,15 @@ impl SourceState {
                 if *place == end {
                     return Ok(None);
                 }
-                if run.context.catalog.has_routines() {
-                    // A row with calls is a batch of its own, and is evaluated only when it is needed.
-                    match rows[*place..end].iter().position(|row| row.iter().any(Expr::calls_routine)) {
-                        Some(0) => {
-                            *place += 1;
-                            let row = Box::pin(super::evaluate::all(&rows[*place - 1], &[], run, storage)).await?;
-                            return Ok(Some(vec![row]));
-                        }
-                        Some(plain) => end = *place + plain,
-                        None => {}
+                // A row with calls is a batch of its own, and is evaluated only when it is needed.
+                match rows[*place..end].iter().position(|row| row.iter().any(Expr::must_await)) {
+                    Some(0) => {
+                        *place += 1;
+                        let row = Box::pin(super::evaluate::all(&rows[*place - 1], &[], run, storage)).await?;
+                        return Ok(Some(vec![row]));
                     }
+                    Some(plain) => end = *place + plain,
+                    None => {}
                 }
                 let batch = rows[*place..end]
                     .iter()

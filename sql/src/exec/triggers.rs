@@ -97,7 +97,7 @@ impl Triggers {
 
     fn condition_calls_routine(&self, at: usize) -> bool {
         let condition = self.target.triggers.as_ref().and_then(|bound| bound.conditions[at].as_ref());
-        condition.is_some_and(|condition| condition.expr.calls_routine())
+        condition.is_some_and(|condition| condition.expr.must_await())
     }
 
     /// Whether they are INSTEAD OF triggers, which make the changes themselves.
@@ -141,7 +141,7 @@ impl Triggers {
             return Ok(true);
         };
         let input = condition.input(old, new);
-        if !condition.expr.calls_routine() {
+        if !condition.expr.must_await() {
             return condition.expr.holds(&run.scope(), &input);
         }
         let holds = Box::pin(evaluate::values(std::slice::from_ref(&condition.expr), &input, run, transaction)).await?;

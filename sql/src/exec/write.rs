@@ -147,6 +147,17 @@ impl<'a> Changes<'a> {
         self.has_effects && transaction.read_mark().is_some()
     }
 
+    /// The row that an UPDATE makes of `old`; `None` for a DELETE.
+    async fn new_row(
+        &self,
+        plan: &ChangePlan,
+        old: &[Value],
+        transaction: &mut dyn Transaction,
+    ) -> Result<Option<Row>, Error> {
+        let Some(new) = &plan.new_row else { return Ok(None) };
+        self.evaluate(new, old, transaction).await.map(Some)
+    }
+
     /// Evaluates expressions of the statement over `row`.
     pub(super) async fn evaluate(
         &self,
@@ -154,7 +165,7 @@ impl<'a> Changes<'a> {
         row: &[Value],
         transaction: &mut dyn Transaction,
     ) -> Result<Row, Error> {
-        if self.has_calls {
+        if exprs.iter().any(Expr::must_await) {
             Box::pin(super::evaluate::values(exprs, row, self.run, transaction)).await
         } else {
             evaluate(exprs, self.run, row)
@@ -390,8 +401,15 @@ pub async fn insert(
         }
         InsertSource::Rows(rows) => {
             for first in (0..rows.count()).step_by(at_once) {
-                let batch = first..rows.count().min(first + at_once);
-                let batch = batch.map(|row| evaluate(rows.row(row), run, &[])).collect::<Result<_, _>>()?;
+                let mut batch = Vec::new();
+                for row in first..rows.count().min(first + at_once) {
+                    batch.push(if rows.row(row).any(Expr::must_await) {
+                        let whole = Vec::from_iter(rows.row(row));
+                        Box::pin(super::evaluate::values(&whole, &[], run, transaction)).await?
+                    } else {
+                        evaluate(rows.row(row), run, &[])?
+                    });
+                }
                 changes.insert(batch, &mut upserter, transaction).await?;
             }
         }
@@ -530,7 +548,7 @@ async fn change_locked(
                 old.row.push(Value::Bytes(old.key[..].into()));
                 spool.push(old.row, run)?;
             } else {
-                let new = plan.new_row.as_ref().map(|new| evaluate(new, run, &old.row)).transpose()?;
+                let new = changes.new_row(plan, &old.row, transaction).await?;
                 changes.make(Some(old), new, Row::new(), transaction).await?;
             }
         }
@@ -585,7 +603,7 @@ async fn change_spooled(
         }
         for (done, (key, row)) in (1usize..).zip(rows) {
             check_interrupt()?;
-            let new = plan.new_row.as_ref().map(|new| evaluate(new, changes.run, &row)).transpose()?;
+            let new = changes.new_row(plan, &row, transaction).await?;
             let old = Found { placement: Placement::of_key(&plan.access.table, &key)?, key, row };
             changes.make(Some(old), new, Row::new(), transaction).await?;
             if done.is_multiple_of(BATCH_ROWS) {

@@ -35,7 +35,7 @@ impl Session {
         let Statement::Execute { name, arguments } = &*explain.statement else {
             return Err(Error::internal("EXPLAIN names no prepared statement"));
         };
-        let (prepared, values) = self.execute_arguments(name, arguments, &compiled.parsed.positions)?;
+        let (prepared, values) = Box::pin(self.execute_arguments(name, arguments, &compiled.parsed.positions)).await?;
         let Some(inner) = prepared.compiled.as_ref().filter(|inner| inner.parsed.statement.is_about_rows()) else {
             let message = format!("prepared statement \"{name}\" is not a query, INSERT, UPDATE or DELETE");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));

@@ -88,6 +88,7 @@ impl Surroundings {
         let mut format = self.settings.format().clone();
         format.now = Some(began);
         StatementContext {
+            waits: None,
             transaction_timestamp: began,
             statement_timestamp: self.statement_timestamp,
             format,
@@ -182,7 +183,8 @@ impl Session {
             return Box::pin(self.call_epoch_create(end)).await;
         }
         if let Statement::Execute { name, arguments } = &*statement {
-            let (prepared, values) = self.execute_arguments(name, arguments, &compiled.parsed.positions)?;
+            let (prepared, values) =
+                Box::pin(self.execute_arguments(name, arguments, &compiled.parsed.positions)).await?;
             let Some(inner) = prepared.compiled.clone() else { return Ok(Execution::Empty) };
             return Box::pin(self.run_planned(&inner, values, end)).await;
         }

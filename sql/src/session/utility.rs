@@ -13,9 +13,9 @@ use crate::answer::{Column, CommandTag, Notice};
 use crate::cancel::interruptible;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
+use crate::exec::evaluate;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
 use crate::plan::binder::Binder;
-use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
 use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};
 use crate::types::Type;
@@ -171,7 +171,7 @@ impl Session {
     }
 
     /// The statement that EXECUTE names, and the values of its parameters.
-    pub(super) fn execute_arguments(
+    pub(super) async fn execute_arguments(
         &mut self,
         name: &str,
         arguments: &[ast::Expr],
@@ -185,9 +185,8 @@ impl Session {
         }
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.surroundings().context(&catalog, self.now());
-        let mut binder = Binder::new(&catalog, &context, positions, &[]);
-        let mut values = Vec::with_capacity(arguments.len());
-        for (argument, ty) in arguments.iter().zip(&prepared.parameters) {
+        let bind = |argument, ty: &Type| {
+            let mut binder = Binder::new(&catalog, &context, positions, &[]);
             let typed = binder.within(Clause::Execute, |binder| binder.expression(argument))?;
             // A literal of a user-defined type is decoded when the statement is planned.
             let is_literal = typed.ty == Type::Unknown && is_user_defined(ty);
@@ -201,7 +200,11 @@ impl Session {
             if !binder.sequences.is_empty() {
                 return Err(Error::unsupported("nextval() in EXECUTE", "Put it into the prepared statement."));
             }
-            values.push(expr.eval(&Scope::of(&context), &[])?);
+            Ok(expr)
+        };
+        let mut values = Vec::with_capacity(arguments.len());
+        for (argument, ty) in arguments.iter().zip(&prepared.parameters) {
+            values.push(evaluate::without_transaction(&bind(argument, ty)?, &context).await?);
         }
         Ok((prepared, values))
     }

@@ -8,8 +8,6 @@ use std::task::Poll;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
@@ -99,11 +97,6 @@ impl Database for Shaky {
 
     fn sequence_blocks(&self) -> &SequenceBlocks {
         self.memory.sequence_blocks()
-    }
-
-    /// There is one thread, so what waits for another session is given up.
-    fn block_on(&self, mut work: BoxFuture<'_, ()>) {
-        (0..100).find_map(|_| work.as_mut().now_or_never());
     }
 }
 

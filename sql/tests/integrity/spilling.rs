@@ -110,7 +110,7 @@ fn one_frequent_key_or_no_key_is_joined_in_chunks() {
         ("Hash", "SELECT id FROM b WHERE EXISTS (SELECT FROM b o WHERE o.few = b.few AND o.id <> b.id)"),
         (
             "Hash anti",
-            "SELECT id FROM a WHERE NOT EXISTS (SELECT FROM b WHERE b.few = a.few AND b.id <> a.id + 1 AND b.n >= a.k)",
+            "SELECT id FROM a WHERE id % 20 < 2 AND NOT EXISTS (SELECT FROM b WHERE b.hot = a.hot AND b.k - a.k = 1)",
         ),
     ]);
 }

@@ -30,9 +30,6 @@ use crate::store::catalog::{CatalogSnapshot, ChangeRow, VersionRow, table_key, t
 
 /// Most table rows fetched at once when the catalog is read.
 const TABLES_PAGE: u32 = 1000;
-/// The number of threads that one database's statements may block. Well below the runtime's limit: if all threads
-/// blocked, none could wake the others.
-const THREADS_HELD_MAX: usize = 128;
 
 pub(crate) struct DatabaseState {
     pub(crate) name: String,
@@ -69,7 +66,6 @@ pub(crate) struct DatabaseState {
     /// The default isolation level, if the database was created with one.
     pub(crate) isolation: Option<Isolation>,
     pub(crate) blocks: storage::SequenceBlocks,
-    pub(crate) threads: Semaphore,
 }
 
 /// State that all databases of an instance share.
@@ -154,7 +150,6 @@ impl DatabaseState {
             gateways: RwLock::default(),
             isolation: directory.isolation,
             blocks: storage::SequenceBlocks::default(),
-            threads: Semaphore::new(THREADS_HELD_MAX),
         };
         inner.durability.take_order(directory.durability);
         inner

@@ -116,13 +116,4 @@ impl Database for BuiltinDatabase {
     fn sequence_blocks(&self) -> &storage::SequenceBlocks {
         self.empty.sequence_blocks()
     }
-
-    fn block_on(&self, work: BoxFuture<'_, ()>) {
-        if let Ok(_thread) = THREADS.try_acquire() {
-            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work));
-        }
-    }
 }
-
-/// Threads that statements in built-in databases may hold while they wait; well below what the runtime can replace.
-static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(128);

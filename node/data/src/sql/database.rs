@@ -156,12 +156,6 @@ impl storage::Database for Database {
         &self.inner.blocks
     }
 
-    fn block_on(&self, work: BoxFuture<'_, ()>) {
-        if let Ok(_thread) = self.inner.threads.try_acquire() {
-            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work));
-        }
-    }
-
     fn all(&self) -> Vec<(u32, String)> {
         self.inner.all.read().clone()
     }

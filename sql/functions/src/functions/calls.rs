@@ -71,11 +71,26 @@ pub fn resolve_call(
     let function = FunctionSig {
         volatility: procedure.volatility(),
         strict: procedure.is_strict(),
+        waits: may_wait(name),
         spreads_array,
         feature_level,
         ..FunctionSig::new(name, arguments, result, body)
     };
     Ok(ResolvedCall { function, sources, procedure: Some(procedure) })
+}
+
+/// Whether a function asks its context for something that other instances have.
+fn may_wait(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix("pg_") else { return matches!(name, "nextval" | "setval") };
+    let takes_lock = ["advisory_lock", "advisory_xact_lock"].iter().any(|lock| rest.contains(lock));
+    let is_size = rest.strip_suffix("_size").is_some_and(|object| {
+        matches!(object, "relation" | "table" | "indexes" | "total_relation" | "database" | "tablespace")
+    });
+    let asks_gateways = matches!(
+        rest,
+        "cancel_backend" | "terminate_backend" | "blocking_pids" | "stat_statements_reset" | "stat_get_numscans"
+    );
+    takes_lock || is_size || asks_gateways || rest == "sequence_last_value"
 }
 
 /// The error for a call of a function or aggregate that cannot be resolved.

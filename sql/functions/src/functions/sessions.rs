@@ -1,7 +1,7 @@
 //! Advisory locks, notifications and signals as functions. The session does the work.
 
 use crate::board::{AdvisoryLock, Signal};
-use crate::context::{EvalContext, SessionCall};
+use crate::context::{EvalContext, GridCall, SessionCall};
 use crate::error::Error;
 use crate::value::Value;
 
@@ -24,14 +24,14 @@ pub(super) fn lock<const SCOPE: bool, const MODE: bool>(
     context: &dyn EvalContext,
     a: &[Value],
 ) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Lock { lock: named(a, MODE), for_transaction: SCOPE, waits: true })
+    context.call_grid(GridCall::Lock { lock: named(a, MODE), for_transaction: SCOPE, waits: true })
 }
 
 pub(super) fn try_lock<const SCOPE: bool, const MODE: bool>(
     context: &dyn EvalContext,
     a: &[Value],
 ) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Lock { lock: named(a, MODE), for_transaction: SCOPE, waits: false })
+    context.call_grid(GridCall::Lock { lock: named(a, MODE), for_transaction: SCOPE, waits: false })
 }
 
 pub(super) fn unlock<const MODE: bool>(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
@@ -47,17 +47,17 @@ pub(super) fn notify(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Er
 }
 
 pub(super) fn cancel(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Signal(process_id(a), Signal::Cancel))
+    context.call_grid(GridCall::Signal(process_id(a), Signal::Cancel))
 }
 
 pub(super) fn terminate(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Signal(process_id(a), Signal::Terminate))
+    context.call_grid(GridCall::Signal(process_id(a), Signal::Terminate))
 }
 
 pub(super) fn blockers(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Blockers(process_id(a)))
+    context.call_grid(GridCall::Blockers(process_id(a)))
 }
 
 pub(super) fn reset_statements(context: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::ResetStatements)
+    context.call_grid(GridCall::ResetStatements)
 }

@@ -294,7 +294,7 @@ fn compares_key(operand: &Expr, key: &Expr, ty: &Type, other: &Type) -> bool {
 
 /// Whether a value is the same for all rows of a statement.
 pub(super) fn is_fixed(value: &Expr) -> bool {
-    !value.uses_columns() && !value.is_volatile() && !value.calls_routine()
+    !value.uses_columns() && !value.is_volatile() && !value.must_await()
 }
 
 /// The comparison `column op value` in `part`, whichever side the column is on.

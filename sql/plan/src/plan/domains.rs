@@ -114,17 +114,17 @@ impl Constraints {
         if self.is_empty() {
             return value;
         }
-        let (volatility, calls_routines) = (self.volatility(), self.calls_routines());
+        let (volatility, must_await) = (self.volatility(), self.must_await());
         let check = DomainCheck { constraints: Arc::new(self), is_set };
-        if calls_routines {
+        if must_await {
             return Callee::Domain(check).over(vec![value]);
         }
         Expr::Function(Box::new(domain_check(ty.clone(), volatility, Arc::new(check))), vec![value])
     }
 
-    fn calls_routines(&self) -> bool {
-        self.domain.as_ref().is_some_and(|domain| !domain.routines.is_empty())
-            || self.fields.iter().any(|(_, field)| field.calls_routines())
+    fn must_await(&self) -> bool {
+        self.domain.as_ref().is_some_and(|domain| domain.checks.iter().any(|(_, check)| check.must_await()))
+            || self.fields.iter().any(|(_, field)| field.must_await())
     }
 
     /// Lists what `validate` would check, in the same order.

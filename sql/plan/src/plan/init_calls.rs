@@ -81,9 +81,9 @@ impl Binder<'_> {
         Callee::Subquery { slots, has_effects }.over(Vec::new())
     }
 
-    /// Moves an expression without columns before the first row, if it contains calls.
+    /// Moves an expression without columns before the first row, if it must be awaited.
     pub(super) fn evaluated_first(&mut self, expr: Expr) -> Expr {
-        if self.routines.is_empty() || !expr.calls_routine() {
+        if !expr.must_await() {
             return expr;
         }
         let timing = if expr.has_effects() { Timing::Required } else { Timing::Speculative };

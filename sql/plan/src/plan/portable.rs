@@ -159,7 +159,7 @@ impl Maker<'_, '_> {
         }
         if !expr.uses_columns()
             && !expr.is_volatile()
-            && !expr.calls_routine()
+            && !expr.must_await()
             && let Some(value) = (self.fixed)(expr)
         {
             return Some(Form::Constant(value));

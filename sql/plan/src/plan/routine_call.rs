@@ -2,7 +2,7 @@
 //!
 //! The optimizer moves every [`Expr::Call`] of a query into a [`Subplans`](super::operator::Subplans) operator, and
 //! writers evaluate theirs asynchronously. A call has *effects* if it may run a VOLATILE routine: such calls run one
-//! row at a time.
+//! row at a time. Built-in functions that wait, such as `nextval`, are placed like calls, but have no effects.
 
 use std::sync::Arc;
 
@@ -121,6 +121,21 @@ impl Expr {
         let mut found = false;
         self.walk(&mut |part| found |= matches!(part, Expr::Call(..)));
         found
+    }
+
+    /// Whether the executor has to await it: outside its subqueries, it contains a call or a function that may wait.
+    pub fn must_await(&self) -> bool {
+        let mut found = false;
+        self.walk(&mut |part| found |= part.is_awaited());
+        found
+    }
+
+    /// The same for this node alone.
+    pub fn is_awaited(&self) -> bool {
+        match self {
+            Expr::Function(function, _) => function.waits,
+            other => matches!(other, Expr::Call(..)),
+        }
     }
 }
 

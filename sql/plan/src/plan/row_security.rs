@@ -211,7 +211,7 @@ impl Binder<'_> {
 impl Access {
     /// Whether only a subplan operator can evaluate its policies.
     pub(super) fn policies_need_subplans(&self) -> bool {
-        self.policies.iter().any(|condition| condition.has_subquery() || condition.calls_routine())
+        self.policies.iter().any(|condition| condition.has_subquery() || condition.must_await())
     }
 
     /// Takes its policies out, as conditions over its own rows. The columns that only they use follow the others.

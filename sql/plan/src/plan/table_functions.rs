@@ -137,7 +137,7 @@ impl Binder<'_> {
         let mut input = Node::Rows(Box::new(rows(Source::OneRow, Vec::new(), Vec::new())));
         if with_ordinality {
             // Counting the rows must not call a routine again.
-            if sets.iter().any(|set| set.array.calls_routine()) {
+            if sets.iter().any(|set| set.array.must_await()) {
                 let computed = |(place, set): (usize, &mut Set)| {
                     (std::mem::replace(&mut set.array, Expr::Column(place)), set.element.clone().array())
                 };

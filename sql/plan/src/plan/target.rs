@@ -277,7 +277,7 @@ impl<'a> Binder<'a> {
         });
         let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
         Ok(Arc::new(Target {
-            calls_routines: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::calls_routine),
+            calls_routines: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::must_await),
             twins: twins.transpose()?,
             codec: codec(&table),
             indexes,

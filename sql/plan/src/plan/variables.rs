@@ -146,7 +146,7 @@ fn is_select_list(plan: &SelectPlan) -> bool {
         && plan.streams()
         && plan.hidden.is_empty()
         && [&plan.filter, &plan.limit, &plan.offset].iter().all(|clause| clause.is_none())
-        && !plan.output.iter().any(Expr::calls_routine)
+        && !plan.output.iter().any(Expr::must_await)
 }
 
 impl<'a> Binder<'a> {
@@ -175,7 +175,7 @@ impl<'a> Binder<'a> {
             && self.sequences.is_empty()
             && self.routines.is_empty()
             && !self.shows_catalog
-            && !result.as_ref().is_some_and(Expr::calls_routine);
+            && !result.as_ref().is_some_and(Expr::must_await);
         let (variables, relations) =
             (std::mem::take(&mut self.used_variables), std::mem::take(&mut self.used_relations));
         Ok(NestedPlan { variables, relations, result, uses: self.uses(), is_simple })

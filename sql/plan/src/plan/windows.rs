@@ -346,7 +346,7 @@ impl Binder<'_> {
             let message = format!("argument of {clause} must not contain variables");
             refusal = Some(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
-        if offset.calls_routine() && offset.refers_out() {
+        if offset.must_await() && offset.refers_out() {
             let feature = "a user-defined function of an outer row in a frame offset";
             refusal = Some(Error::unsupported(feature, "Compute it in the outer query."));
         }

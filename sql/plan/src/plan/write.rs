@@ -606,6 +606,7 @@ impl Binder<'_> {
             || self.level.uses_key()
             || !table.has_storage()
             || table.is_partitioned()
+            || policies.iter().chain(&filter).any(Expr::must_await)
             || policies.iter().chain(&filter).chain(new_row.iter().flatten()).any(of_rows)
             || returning.iter().flat_map(|it| &it.output).any(of_rows)
         {

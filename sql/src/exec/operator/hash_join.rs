@@ -70,7 +70,7 @@ impl State {
         }
         let pulled = match &mut self.inner {
             Inner::Table(table) if !self.prober.is_done(plan, table) => {
-                let (rows, is_interrupted) = self.prober.next_rows(plan, table, frame)?;
+                let (rows, is_interrupted) = self.prober.next_rows(plan, table, frame, reader).await?;
                 if is_interrupted {
                     crate::cancel::yield_now().await;
                 }

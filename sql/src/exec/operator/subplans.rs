@@ -62,6 +62,13 @@ impl State {
             self.pending = rows.into_iter();
         }
         let mut rows: Vec<Row> = self.pending.by_ref().take(size).collect();
+        if plan.values.iter().all(|value| matches!(value, Computed::Plain(_))) {
+            self.size.adjust(append_plain(&plan.values, &mut rows, frame, reader).await?);
+            if rows.len() == size {
+                crate::cancel::yield_now().await;
+            }
+            return Ok(Some(rows));
+        }
         let all: Vec<usize> = (0..rows.len()).collect();
         let mut evaluator = Evaluator { rows: &mut rows, cache: &mut self.cache, frame, bytes: 0 };
         let mut columns = Vec::with_capacity(plan.values.len());
@@ -75,6 +82,25 @@ impl State {
         crate::cancel::yield_now().await;
         Ok(Some(rows))
     }
+}
+
+/// Appends values without subqueries one row after the other, as a select list would. Returns their size.
+async fn append_plain(
+    values: &[Computed],
+    rows: &mut [Row],
+    frame: &Frame<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<usize, Error> {
+    let mut bytes = 0;
+    for row in rows {
+        for computed in values {
+            let Computed::Plain(expr) = computed else { return Err(Error::internal("a value has a subquery")) };
+            let value = evaluate::value(expr, row, frame, reader).await?;
+            bytes += value.memory();
+            row.push(value);
+        }
+    }
+    Ok(bytes)
 }
 
 /// Evaluates expressions for a single row.
@@ -112,7 +138,7 @@ impl Evaluator<'_> {
             let scope = self.frame.scope();
             match computed {
                 _ if selected.is_empty() => Ok(Vec::new()),
-                Computed::Plain(expr) if expr.calls_routine() => {
+                Computed::Plain(expr) if expr.must_await() => {
                     let mut values = Vec::with_capacity(selected.len());
                     for row in selected {
                         values.push(evaluate::value(expr, &self.rows[*row], self.frame, reader).await?);
@@ -125,7 +151,7 @@ impl Evaluator<'_> {
                 Computed::Over { inputs, expr } => {
                     let (inputs, mut values) =
                         (self.tuples(inputs.iter().collect(), selected, reader).await?, Vec::new());
-                    let has_calls = expr.calls_routine();
+                    let has_calls = expr.must_await();
                     for (row, inputs) in selected.iter().zip(inputs) {
                         let row = &mut self.rows[*row];
                         let width = row.len();

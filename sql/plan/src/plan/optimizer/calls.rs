@@ -65,9 +65,9 @@ fn side_with<'r>(rel: &'r mut Rel, used: &Columns, other: &Columns) -> Option<&'
 }
 
 impl Optimizer<'_, '_> {
-    /// Whether the stages of a bound query contain calls.
+    /// Whether the stages of a bound query contain calls, or functions that wait.
     pub(super) fn stages_call(&self, plan: &SelectPlan) -> bool {
-        self.binder.catalog.has_routines() && plan.stage_expressions().any(Expr::calls_routine)
+        plan.stage_expressions().any(Expr::must_await)
     }
 
     /// Whether an expression, or a subquery in it, may run a VOLATILE routine.

@@ -295,10 +295,10 @@ impl Optimizer<'_, '_> {
         self.columns[*id].subquery.map(|index| &self.subqueries[index])
     }
 
-    /// Whether only a subplan operator can evaluate it: it has a subquery or calls a routine.
+    /// Whether only a subplan operator can evaluate it: it has a subquery or must be awaited.
     pub(super) fn has_subquery(&self, expr: &Expr) -> bool {
         let mut found = false;
-        expr.walk(&mut |part| found |= matches!(part, Expr::Call(..)) || self.subquery_in(part).is_some());
+        expr.walk(&mut |part| found |= part.is_awaited() || self.subquery_in(part).is_some());
         found
     }
 

@@ -48,7 +48,7 @@ fn unique_after_sort(sorted: Rel, on: Vec<Id>) -> Rel {
 }
 
 fn needs_subplan(expr: &Expr) -> bool {
-    expr.has_subquery() || expr.calls_routine()
+    expr.has_subquery() || expr.must_await()
 }
 
 /// Keeps the subqueries and calls in an aggregate's arguments from running for the rows that its FILTER drops.
@@ -121,12 +121,10 @@ impl Optimizer<'_, '_> {
                 let all = table.columns();
                 wanted.iter().map(|column| (all[*column].0.to_owned(), all[*column].1.clone())).collect()
             }
-            Source::Series(series)
-                if [&series.start, &series.stop, &series.step].into_iter().any(Expr::calls_routine) =>
-            {
+            Source::Series(series) if [&series.start, &series.stop, &series.step].into_iter().any(Expr::must_await) => {
                 return self.lower_function(Expr::Series(series.clone()), &series.ty, scopes);
             }
-            Source::Unnest(array, element) if array.calls_routine() => {
+            Source::Unnest(array, element) if array.must_await() => {
                 return self.lower_function((**array).clone(), element, scopes);
             }
             Source::Cte(scan) => scan.described().map(|(name, ty)| (name.to_owned(), ty.clone())).collect(),
@@ -220,7 +218,7 @@ impl Optimizer<'_, '_> {
                 for (array, element) in arrays {
                     let array = match array {
                         // A series stays incremental.
-                        Expr::Series(series) if array.calls_routine() => {
+                        Expr::Series(series) if array.must_await() => {
                             let mut series = series.clone();
                             for bound in [&mut series.start, &mut series.stop, &mut series.step] {
                                 *bound = self.lower_hoisted(bound, &row, &mut hoisted, scopes)?;

@@ -265,7 +265,7 @@ impl Optimizer<'_, '_> {
         if need.goal.is_some() {
             access.limit_reading(&filter);
         }
-        filter.retain(|condition| !condition.calls_routine());
+        filter.retain(|condition| !condition.must_await());
         let fetches =
             matches!(&access.path, Path::Index(path) if !path.covering) || matches!(access.path, Path::Union(_));
         let waits = ROUND_TRIP * if fetches { 2.0 } else { 1.0 } / need.loops.unwrap_or(1.0);
@@ -299,8 +299,7 @@ impl Optimizer<'_, '_> {
             }
             Rel::Scan { access, columns, policies } => {
                 // An index on a call of an immutable routine can serve these.
-                let indexable =
-                    late.iter().filter(|it| !self.has_subplan(it) && it.calls_routine() && !it.is_volatile());
+                let indexable = late.iter().filter(|it| !self.has_subplan(it) && it.must_await() && !it.is_volatile());
                 let conditions: Vec<Expr> = policies.iter().chain(&early).chain(indexable).cloned().collect();
                 self.plan_table(access, columns, &conditions, &inner)?
             }
@@ -325,8 +324,8 @@ impl Optimizer<'_, '_> {
     }
 
     fn plan_map(&mut self, input: &Rel, values: &[(Id, Expr)], need: &Need<'_>) -> Planned {
-        let has_effects = values.iter().any(|(_, value)| self.has_effects(value));
-        // A routine may observe the volatile functions beside it, as with `nextval`, so they keep their order.
+        let has_effects = values.iter().any(|(_, it)| self.has_effects(it) || (it.is_volatile() && it.must_await()));
+        // Routines and volatile functions may observe each other, as `currval` does `nextval`, so they keep their order.
         let is_ordered = |value: &Expr| has_effects && self.is_volatile(value);
         let is_needed =
             |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile() || is_ordered(value);

@@ -75,10 +75,13 @@ impl Optimizer<'_, '_> {
         let computed = values.iter().map(|(_, value)| self.computed(value, &mut outer)).collect::<Result<_, _>>()?;
         let estimate = Estimate { total: estimate.total + estimate.rows * outer.cost_per_row, ..estimate };
         let held = input.held + outer.held;
-        let is_sequential = values.iter().any(|(_, value)| self.has_effects(value));
+        // Subplans run for a batch of rows, one value after the other. `currval` must still follow its row's `nextval`.
+        let is_interleaved = values.iter().any(|(_, value)| self.has_subplan(value))
+            && values.iter().any(|(_, value)| value.is_volatile() && value.must_await());
+        let is_sequential = is_interleaved || values.iter().any(|(_, value)| self.has_effects(value));
         let is_lazy = is_sequential
             || input.plan.is_volatile()
-            || values.iter().any(|(_, value)| self.is_volatile(value) || value.calls_routine());
+            || values.iter().any(|(_, value)| self.is_volatile(value) || value.must_await());
         let subplans = |input| Operator::Subplans(Subplans { input, values: computed, is_lazy, is_sequential });
         Ok(Physical { held, ..self.over(input, values.iter().map(|(id, _)| *id).collect(), estimate, subplans) })
     }

@@ -4,11 +4,11 @@
 //! the last chunk, so a [`MatchHistory`] carries that from one pass over the outer rows to the next.
 
 use crate::error::Error;
-use crate::exec::Frame;
 use crate::exec::bitmap::Bitmap;
 use crate::exec::key_index::PREFETCH_ROWS;
 use crate::exec::operator::Output;
 use crate::exec::operator::row_table::RowTable;
+use crate::exec::{Frame, Reader, evaluate};
 use crate::plan::expression::Expr;
 use crate::plan::operator::{HashJoin, JoinType};
 use crate::value::{Row, Value};
@@ -90,14 +90,17 @@ impl Prober {
     }
 
     /// Joins pending rows, and also returns whether it stopped before their end.
-    pub(super) fn next_rows(
+    pub(super) async fn next_rows(
         &mut self,
         plan: &HashJoin,
         table: &RowTable,
         frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
     ) -> Result<(Vec<Row>, bool), Error> {
         let (scope, outer_width, mut output) = (frame.scope(), plan.outer.columns.len(), Output::default());
         let is_filter = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
+        // Only a full join has no other method for a condition with a function that waits.
+        let waits = plan.condition.as_ref().is_some_and(|it| it.must_await() && !it.calls_routine());
         for _ in 0..PAIRS_MAX {
             if output.is_full() {
                 break;
@@ -128,7 +131,12 @@ impl Prober {
             let is_result = if let Some(place) = probe.candidate {
                 probe.candidate = table.find_after(place, &self.key);
                 probe.row.extend_from_slice(&table.rows[place]);
-                if !plan.condition.as_ref().map_or(Ok(true), |condition| condition.holds(&scope, &probe.row))? {
+                let holds = match &plan.condition {
+                    None => true,
+                    Some(it) if waits => Box::pin(evaluate::value(it, &probe.row, frame, reader)).await?.is_true()?,
+                    Some(condition) => condition.holds(&scope, &probe.row)?,
+                };
+                if !holds {
                     probe.row.truncate(outer_width);
                     continue;
                 }

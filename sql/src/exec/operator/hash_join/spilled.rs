@@ -153,7 +153,7 @@ impl SpilledJoin {
     ) -> Pulled {
         crate::cancel::yield_now().await;
         if let Some(current) = &mut self.current {
-            match (current.next_rows(&mut self.reservation, plan, frame)?, &mut self.unsorted) {
+            match (current.next_rows(&mut self.reservation, plan, frame, reader).await?, &mut self.unsorted) {
                 (Some(rows), Some(sorter)) => rows.into_iter().try_for_each(|row| sorter.push(row, frame))?,
                 (Some(rows), None) => return Ok(Some(rows)),
                 (None, _) => self.current = None,
@@ -234,7 +234,13 @@ impl SpilledJoin {
 }
 
 impl PairJoin {
-    fn next_rows(&mut self, reservation: &mut Reservation, plan: &HashJoin, frame: &Frame<'_>) -> Pulled {
+    async fn next_rows(
+        &mut self,
+        reservation: &mut Reservation,
+        plan: &HashJoin,
+        frame: &Frame<'_>,
+        reader: &mut Reader<'_>,
+    ) -> Pulled {
         let Pair { inner, outer, .. } = &self.pair;
         if self.prober.needs_rows() {
             let rows = outer.read(self.outer_end)?.into_owned();
@@ -242,7 +248,7 @@ impl PairJoin {
             if rows.is_empty() { self.prober.end_outer() } else { self.prober.feed(rows) }
         }
         if !self.prober.is_done(plan, &self.table) {
-            return self.prober.next_rows(plan, &self.table, frame).map(|(rows, _)| Some(rows));
+            return self.prober.next_rows(plan, &self.table, frame, reader).await.map(|(rows, _)| Some(rows));
         }
         let Some(mut history) = self.prober.history.take().filter(|it| it.has_more_chunks) else { return Ok(None) };
         if matches!(plan.join_type, JoinType::Semi | JoinType::Anti) && history.matched == outer.len() {

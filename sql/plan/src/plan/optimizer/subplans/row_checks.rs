@@ -14,7 +14,7 @@ impl Optimizer<'_, '_> {
         checks: &mut [RowCheck],
         table: &Table,
     ) -> Result<(), Error> {
-        for check in checks.iter_mut().filter(|it| it.condition.has_subquery() || it.condition.calls_routine()) {
+        for check in checks.iter_mut().filter(|it| it.condition.has_subquery() || it.condition.must_await()) {
             let layout: Vec<Id> = table.columns.iter().map(|it| self.new_column(&it.name, &it.ty)).collect();
             let lowered = self.lower_expression(&check.condition, &layout, &mut Scopes::default())?;
             self.binder.views.checks_read_target |=

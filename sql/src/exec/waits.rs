@@ -1,0 +1,115 @@
+//! Lets built-in functions and system tables wait for other instances without holding a thread.
+//!
+//! Both are synchronous code, which asks its context for such a value through [`StatementContext::awaited`]. The
+//! executor runs that code as an *attempt*, which must have no other effects:
+//!
+//! ```text
+//! attempt → it needs no wait, as with a cached sequence value? → done
+//!         → attempt that records its requests and gets placeholders → await them → attempt that gets their results
+//! ```
+//!
+//! Each request is awaited once, however often the attempt is repeated.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::{Reader, StatementContext};
+use crate::board::locked;
+use crate::error::{Error, SqlState};
+
+/// Identifies a request within one attempt.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Request {
+    /// The one call of the attempt that draws, locks or signals.
+    Call,
+    SequencePosition(u32),
+    TableSample(u32),
+    DatabaseOwners,
+    Sessions,
+    SessionDefaults,
+    Locks,
+    Statements,
+    TableUse,
+    IndexBuilds,
+    Epochs,
+}
+
+pub(super) type Response = Box<dyn Any + Send>;
+pub(super) type Wait = BoxFuture<'static, Result<Response, Error>>;
+
+/// The requests of an attempt that is being repeated.
+#[derive(Default)]
+pub(crate) struct Waits {
+    /// `None` for a request that is still `pending`.
+    responses: HashMap<Request, Option<Response>>,
+    pending: Vec<(Request, Wait)>,
+}
+
+impl StatementContext {
+    /// Whether the attempt in progress is a repeated one.
+    pub(super) fn is_repeated_attempt(&self) -> bool {
+        self.waits.is_some()
+    }
+
+    /// The result of `work`. `None` means that the attempt will be repeated, so the caller may go on with any value.
+    pub(super) fn awaited<T, F>(&self, request: Request, work: impl FnOnce(Self) -> F) -> Result<Option<T>, Error>
+    where
+        T: Clone + Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let Some(waits) = &self.waits else {
+            let feature = "a function that waits for other instances in this expression";
+            return Err(Error::unsupported(feature, "Compute its value in a separate statement."));
+        };
+        let mut waits = locked(waits);
+        if let Some(response) = waits.responses.get(&request) {
+            let typed = |response: &Response| response.downcast_ref().cloned().expect("a request has one result type");
+            return Ok(response.as_ref().map(typed));
+        }
+        let work = work(StatementContext { waits: None, ..self.clone() });
+        waits.pending.push((request, work.map(|result| result.map(|value| Box::new(value) as Response)).boxed()));
+        waits.responses.insert(request, None);
+        Ok(None)
+    }
+
+    /// Runs an attempt to its result. A run that reads through a batcher must pass its `reader`.
+    pub(crate) async fn attempt<T>(
+        &self,
+        reader: Option<&mut Reader<'_>>,
+        attempt: impl Fn(&StatementContext) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match attempt(self) {
+            Err(error) if error.code == SqlState::FEATURE_NOT_SUPPORTED => Box::pin(self.repeat(reader, attempt)).await,
+            result => result,
+        }
+    }
+
+    async fn repeat<T>(
+        &self,
+        mut reader: Option<&mut Reader<'_>>,
+        attempt: impl Fn(&StatementContext) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let waits = Arc::<Mutex<Waits>>::default();
+        let context = StatementContext { waits: Some(waits.clone()), ..self.clone() };
+        loop {
+            let pending = {
+                let result = attempt(&context);
+                match std::mem::take(&mut locked(&waits).pending) {
+                    pending if pending.is_empty() => return result,
+                    pending => pending,
+                }
+            };
+            for (request, wait) in pending {
+                let response = match &mut reader {
+                    Some(reader) => reader.wait(wait).await?,
+                    None => wait.await?,
+                };
+                locked(&waits).responses.insert(request, Some(response));
+            }
+        }
+    }
+}
