@@ -5,10 +5,12 @@
 
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::index_reader::rows_named;
+use super::routines::CALL_TIMED_OUT;
 use super::source::{Found, KEYS_AT_ONCE, TableRows, fetch};
 use super::{Build, StatementContext};
 use crate::catalog::{Column, Index, Table};
@@ -24,6 +26,8 @@ use crate::value::Value;
 
 /// So many rows that cannot have their entry are named.
 const DUPLICATES_NAMED: usize = 10;
+/// Clients wait for the repair, so a function of an index or a constraint may take only this long for one row.
+const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Mends all indexes, and takes back what was being built. Gives what the operator has to know. Errors: those of transactions, after which it is to be
 /// done again.
@@ -50,7 +54,9 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
 async fn indexes_of(id: u32, context: &StatementContext) -> Result<Vec<String>, Error> {
     let catalog = current_catalog(&mut *context.database.begin(&TransactionOptions::default())?).await?;
     let Some(table) = catalog.table_by_id(id) else { return Ok(Vec::new()) };
-    let context = &*context.for_table(table, &catalog)?;
+    let mut context = context.for_table(table, &catalog)?.into_owned();
+    context.nesting.call_time_limit = Some(CALL_TIME_MAX);
+    let context = &context;
     let mut notes = violations(table, context).await?;
     for index in &table.indexes {
         let bound = context.binder().bound_index(table, index)?;
@@ -105,18 +111,25 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
     if required.is_empty() && checks.is_empty() {
         return Ok(Vec::new());
     }
-    let mut listing = begin(table, true, context).await?;
+    let (mut listing, mut unchecked) = (begin(table, true, context).await?, Vec::new());
     let mut rows = TableRows::new(Access::whole_rows(table.clone()));
     while let Some(page) = rows.next(&mut *listing).await? {
         for Found { row, .. } in &page {
             required.iter_mut().for_each(|(at, _, count)| *count += u64::from(row[*at].is_null()));
-            for (condition, _, count) in &mut checks {
+            checks.retain_mut(|(condition, name, count)| {
                 *count += u64::from(match condition.eval(&Scope::of(context), row) {
                     Ok(holds) => holds == Value::Bool(false),
+                    Err(error) if error.code == CALL_TIMED_OUT => {
+                        let (table, why) = (table.display_name(), &error.message);
+                        unchecked
+                            .push(format!("Table \"{table}\": constraint \"{name}\" could not be checked ({why})"));
+                        return false;
+                    }
                     // A function that reads tables cannot be evaluated here.
                     Err(error) => error.code != crate::error::SqlState::FEATURE_NOT_SUPPORTED,
                 });
-            }
+                true
+            });
         }
     }
     let required = required.into_iter().map(|(_, name, count)| (format!("NOT NULL of column \"{name}\""), count));
@@ -124,7 +137,7 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
     let note = |(what, count)| {
         format!("Table \"{}\": {what} is violated by {count} of its rows; correct them", table.display_name())
     };
-    Ok(required.chain(checks).filter(|(_, count)| *count > 0).map(note).collect())
+    Ok(required.chain(checks).filter(|(_, count)| *count > 0).map(note).chain(unchecked).collect())
 }
 
 /// A transaction that fails if the table is not what it was.

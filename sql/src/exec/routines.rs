@@ -17,6 +17,7 @@ pub(super) mod trigger_call;
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
+use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -54,6 +55,9 @@ pub(crate) fn call<'a>(
     if run.context.nesting.depth < SHALLOW_DEPTH { work } else { with_fewer_yields(work).boxed() }
 }
 
+/// The error of a call beyond its [`Nesting::call_time_limit`]. Neither a retry nor another row would cure it.
+pub(crate) const CALL_TIMED_OUT: SqlState = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
+
 /// As [`call`], where nothing can be awaited. A statement that uses a table fails with 0A000.
 pub(crate) fn call_without_tables(
     call: &RoutineCall,
@@ -68,12 +72,17 @@ pub(crate) fn call_without_tables(
         return result;
     }
     // It runs long, or it is wrongly declared IMMUTABLE and waits for a sequence or a lock.
+    let began = Instant::now();
     quorate_budget::aside(|| {
         loop {
             if let Poll::Ready(result) = poll() {
                 return result;
             }
             check_interrupt()?;
+            if let Some(limit) = context.nesting.call_time_limit.filter(|limit| began.elapsed() > *limit) {
+                let message = format!("function {}() did not return within {} s", call.routine.name, limit.as_secs());
+                return Err(Error::new(CALL_TIMED_OUT, message));
+            }
             std::thread::yield_now();
         }
     })

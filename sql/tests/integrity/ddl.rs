@@ -232,3 +232,17 @@ fn overlapping_ddl_conflicts_below_feature_level_3() {
     block_on(run(&mut second, "CREATE TABLE b (v int)")).unwrap();
     assert!(block_on(run(&mut first, "COMMIT")).unwrap_err().is_retryable());
 }
+
+#[test]
+fn an_endless_index_function_is_reported_and_does_not_stop_a_repair() {
+    let mut session = session(MemoryDatabase::new());
+    let function =
+        |body| format!("CREATE OR REPLACE FUNCTION f(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS '{body}'");
+    let tables =
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE INDEX endless ON t (f(id))";
+    let sql = [function("BEGIN RETURN a; END"), tables.to_owned(), function("BEGIN LOOP END LOOP; END")].join(";");
+    block_on(run(&mut session, &sql)).unwrap();
+    let notes = block_on(session.mend_after_loss(&|_| true)).unwrap();
+    let is_named = |note: &String| note.contains("Index \"endless\"") && note.contains("f() did not return within");
+    assert!(matches!(&notes[..], [note] if is_named(note)), "{notes:?}");
+}

@@ -28,6 +28,8 @@ pub(crate) struct Nesting {
     pub depth: u32,
     /// The number of trigger functions among those.
     pub trigger_depth: u32,
+    /// The time that one call without tables may take, where no client could cancel it.
+    pub call_time_limit: Option<std::time::Duration>,
     /// The rights of the innermost SECURITY DEFINER routine.
     pub definer: Option<Arc<Rights>>,
     /// Set while a materialized view is filled.
