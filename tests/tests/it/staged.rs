@@ -86,3 +86,19 @@ async fn a_replica_set_that_loses_its_leader_while_rows_are_staged_or_installed_
     crash(&mut grid, 2, 3, 1, "element.after_stage").await;
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backfill_through_a_volatile_function_is_staged() {
+    let config = "transaction_memory = '1MiB'".to_owned();
+    let grid = Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let setup = "CREATE TABLE w (id int PRIMARY KEY, s text); CREATE TABLE log (id int); \
+        INSERT INTO w SELECT i, lpad('', 1000) FROM generate_series(1, 8000) i; \
+        CREATE FUNCTION f(id int, s text) RETURNS text LANGUAGE plpgsql AS \
+        $$ BEGIN IF id % 1000 = 0 THEN INSERT INTO log VALUES (id); END IF; RETURN s || 'x'; END $$";
+    session.batch(setup).await.unwrap();
+    session.batch("UPDATE w SET s = f(id, s)").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM w WHERE length(s) = 1001").await.unwrap(), 8000);
+    assert_eq!(session.number("SELECT count(*) FROM log").await.unwrap(), 8);
+    grid.finish().await;
+}

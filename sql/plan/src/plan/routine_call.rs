@@ -251,6 +251,13 @@ impl Calls for InsertPlan {
 
 impl Calls for ChangePlan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
+        any(self.new_row.iter().flatten(), test) || self.any_call_beside_assignments(test)
+    }
+}
+
+impl ChangePlan {
+    /// As [`Calls::any_call`], without the new values of rows that are read directly from the table.
+    pub fn any_call_beside_assignments(&self, test: fn(&Callee) -> bool) -> bool {
         any(self.found_by.as_deref(), test)
             || any(&self.returning, test)
             || any(&self.checks, test)

@@ -17,6 +17,7 @@ use super::literals::text_of;
 use super::name_scope::Clause;
 use super::needs::On;
 use super::relational::Node;
+use super::routine_call::{Callee, Calls as _};
 use super::row_security::WritePolicies;
 use super::select::{SelectPlan, Source, conjunction, null};
 use super::target::Target;
@@ -602,12 +603,18 @@ impl Binder<'_> {
         checks.extend(self.view_checks(&table)?);
         let has_calls = !self.routines.is_empty();
         let of_rows = |expr: &Expr| expr.is_relational() || (has_calls && expr.calls_routine());
+        // With a VOLATILE routine, all rows are locked and spooled first, as for a BEFORE trigger. That needs no mark, so
+        // the writes can be staged. A lazy subquery would see them.
+        let assigned = || new_row.iter().flatten();
+        let is_spooled = has_calls
+            && assigned().any(Expr::has_effects)
+            && !assigned().any(|value| value.any_call(|callee| matches!(callee, Callee::Subquery { .. })));
         if others.sources.len() > 1
             || self.level.uses_key()
             || !table.has_storage()
             || table.is_partitioned()
-            || policies.iter().chain(&filter).any(Expr::must_await)
-            || policies.iter().chain(&filter).chain(new_row.iter().flatten()).any(of_rows)
+            || policies.iter().chain(&filter).any(|condition| condition.is_relational() || condition.must_await())
+            || assigned().any(|value| if is_spooled { value.is_relational() } else { of_rows(value) })
             || returning.iter().flat_map(|it| &it.output).any(of_rows)
         {
             if let Source::Table(access) = &mut others.sources[0] {

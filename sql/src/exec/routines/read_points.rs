@@ -84,7 +84,7 @@ impl ReadPoint {
         // These interleave their reads, calls and writes only under a mark.
         let is_row_by_row = match &plan.body {
             Body::Insert(insert) => insert.reads_itself && insert.has_calls(),
-            Body::Change(change) => change.has_calls(),
+            Body::Change(change) => change.any_call_beside_assignments(|_| true),
             Body::Merge(merge) => merge.has_calls(),
             _ => false,
         };
