@@ -255,6 +255,7 @@ impl Plan {
         }
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
         binder.pasts = pasts;
+        binder.only_reads = matches!(&*parsed.statement, Statement::Query(_)) && !parsed.statement.may_change();
         binder.variables = scope.map(|scope| scope.variables);
         binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
         binder.resolve_parameter_types()?;

@@ -131,6 +131,12 @@ pub struct Binder<'a> {
     pub(super) may_wait: bool,
     /// Whether it signals other sessions.
     pub(super) signals: bool,
+    /// The number of calls so far of built-in functions with side effects.
+    pub(super) acting_calls: usize,
+    /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
+    pub(super) only_reads: bool,
+    /// Whether a subquery runs only when its value is needed.
+    pub(super) has_lazy_subquery: bool,
     pub(super) needs: Vec<super::needs::Need>,
     pub(super) used_statistics: Vec<super::choice::UsedStatistics>,
     /// The level being bound.
@@ -195,6 +201,9 @@ impl<'a> Binder<'a> {
             locking: 0,
             may_wait: false,
             signals: false,
+            acting_calls: 0,
+            only_reads: false,
+            has_lazy_subquery: false,
             needs: Vec::new(),
             used_statistics: Vec::new(),
             level: Level::new(None, Clause::From),

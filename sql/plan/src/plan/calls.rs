@@ -12,6 +12,7 @@ use super::regex_syntax::regex_flags;
 use super::relational::{Member, Subquery, SubqueryKind};
 use super::select::SelectPlan;
 use super::table_functions::is_set_returning;
+use super::volatile::has_side_effects;
 use crate::answer::Column;
 use crate::cast::{CastContext, resolve_cast};
 use crate::corrections::Correction;
@@ -242,6 +243,7 @@ impl Binder<'_> {
             }
         }
         let ty = function.result.clone();
+        self.acting_calls += usize::from(has_side_effects(&function.name));
         let call = Typed::new(Expr::Function(Box::new(function), arguments), ty);
         match first {
             Some(first) => self.with_domain_of_argument(name, call, first),

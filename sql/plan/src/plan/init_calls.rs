@@ -1,6 +1,6 @@
 //! Calls that run at most once per statement.
 //!
-//! An uncorrelated subquery that calls routines is lazy, because it may have effects or recurse: it runs when its value
+//! An uncorrelated subquery that calls routines, or built-in functions with side effects, is lazy: it runs when its value
 //! is first needed. The parts of a condition that are the same for all rows run before the first row instead, so that
 //! access paths and pushdown can use their values.
 
@@ -49,9 +49,9 @@ impl Prerequisite {
     }
 }
 
-/// The numbers of prerequisites and of routines before a subquery is bound.
+/// The numbers of prerequisites, of routines and of calls with side effects before a subquery is bound.
 #[derive(Clone, Copy)]
-pub(super) struct SubqueryStart(usize, usize);
+pub(super) struct SubqueryStart(usize, usize, usize);
 
 fn is_row_independent(expr: &Expr) -> bool {
     !expr.uses_columns() && !expr.is_volatile() && !expr.has_effects()
@@ -59,20 +59,24 @@ fn is_row_independent(expr: &Expr) -> bool {
 
 impl Binder<'_> {
     pub(super) fn subquery_start(&self) -> SubqueryStart {
-        SubqueryStart(self.prerequisites.len(), self.routines.len())
+        SubqueryStart(self.prerequisites.len(), self.routines.len(), self.acting_calls)
     }
 
-    /// The value of an uncorrelated subquery. If it calls routines, it is lazy, and so are its own prerequisites.
+    /// The value of an uncorrelated subquery. If it is lazy, so are its own prerequisites.
     pub(super) fn subquery_slot(&mut self, prerequisite: Prerequisite, start: SubqueryStart) -> Expr {
-        let (SubqueryStart(first, routines), last) = (start, self.prerequisites.len());
+        let (SubqueryStart(first, routines, acting_calls), last) = (start, self.prerequisites.len());
         let plan = prerequisite.query().filter(|_| !self.routines.is_empty());
         let has_calls = self.routines.len() > routines || plan.is_some_and(SelectPlan::has_calls);
         let has_effects =
             self.routines[routines..].iter().any(|it| is_volatile(it)) || plan.is_some_and(SelectPlan::has_effects);
+        // Without routines a statement takes no mark, so a subquery that ran late would see the statement's writes.
+        let reads_nothing = first == last && prerequisite.query().is_some_and(|it| matches!(it.source, Source::OneRow));
+        let acts = self.acting_calls > acting_calls && (self.only_reads || reads_nothing);
         self.prerequisites.push(prerequisite);
-        if !has_calls {
+        if !has_calls && !acts {
             return Expr::Slot(last);
         }
+        self.has_lazy_subquery = true;
         let slots = Vec::from_iter((first..=last).filter(|slot| !self.prerequisites[*slot].is_lazy()));
         for slot in &slots {
             let own = std::mem::replace(&mut self.prerequisites[*slot], Prerequisite::Unused);
@@ -100,7 +104,7 @@ impl Binder<'_> {
 
     /// Moves the row-independent calls of a condition before the first row. NULL must count as false for it.
     pub(super) fn hoist_calls(&mut self, condition: &mut Expr) {
-        if !self.routines.is_empty() {
+        if !self.routines.is_empty() || self.has_lazy_subquery {
             self.hoist_within(condition, &[], true);
         }
     }

@@ -98,12 +98,22 @@ impl Operator {
     }
 }
 
+fn concerns_other_sessions(function: &str) -> bool {
+    const PREFIXES: [&str; 5] = ["pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_", "pg_terminate_"];
+    PREFIXES.iter().any(|prefix| function.starts_with(prefix))
+}
+
+/// Whether a call of this built-in function changes anything.
+pub(super) fn has_side_effects(function: &str) -> bool {
+    concerns_other_sessions(function)
+        || matches!(function, "nextval" | "setval" | "set_config" | "setseed" | "pg_stat_statements_reset")
+}
+
 /// The name of a function in `expr` that locks, notifies or signals.
 pub(super) fn acts(expr: &Expr) -> Option<String> {
-    const ACTING: [&str; 5] = ["pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_", "pg_terminate_"];
     let mut found = None;
     expr.walk(&mut |part| match part {
-        Expr::Function(function, _) if ACTING.iter().any(|start| function.name.starts_with(start)) => {
+        Expr::Function(function, _) if concerns_other_sessions(&function.name) => {
             found = Some(function.name.clone());
         }
         _ => {}

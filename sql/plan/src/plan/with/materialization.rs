@@ -81,7 +81,7 @@ impl Binder<'_> {
     pub(in crate::plan) fn locking_ctes(&self) -> Vec<usize> {
         // A subquery that calls routines fills its slots only when it is reached, and its CTEs may need them.
         let can_run = |id: CteId| {
-            self.routines.is_empty()
+            (self.routines.is_empty() && !self.has_lazy_subquery)
                 || self.with.iter().any(|cte| matches!(&cte.source, Source::Cte(scan) if scan.header.id == id))
         };
         let may_lock = |index: &usize| self.locking > 0 && self.ctes[*index].plan.is_volatile();

@@ -99,8 +99,8 @@ impl Prober {
     ) -> Result<(Vec<Row>, bool), Error> {
         let (scope, outer_width, mut output) = (frame.scope(), plan.outer.columns.len(), Output::default());
         let is_filter = matches!(plan.join_type, JoinType::Semi | JoinType::Anti);
-        // Only a full join has no other method for a condition with a function that waits.
-        let waits = plan.condition.as_ref().is_some_and(|it| it.must_await() && !it.calls_routine());
+        // Only a full join has no other method for a condition that must be awaited.
+        let waits = plan.condition.as_ref().is_some_and(Expr::must_await);
         for _ in 0..PAIRS_MAX {
             if output.is_full() {
                 break;
