@@ -39,6 +39,39 @@ fn stored_hash(row: &[Value]) -> i64 {
     row.last().and_then(Value::as_i64).expect("a stored row ends with its hash")
 }
 
+/// Collects the rows of a [`DiskTable`].
+pub(super) struct DiskTableBuilder {
+    sorter: Sorter,
+    has_keys: bool,
+}
+
+impl DiskTableBuilder {
+    pub(super) fn new(columns: usize, keys: usize) -> DiskTableBuilder {
+        DiskTableBuilder { sorter: Sorter::new(vec![SortKey::ascending(columns + keys)]), has_keys: keys > 0 }
+    }
+
+    pub(super) fn push(&mut self, mut row: Row, key: &[Value], frame: &Frame<'_>) -> Result<(), Error> {
+        if key.iter().any(Value::is_null) {
+            return Ok(());
+        }
+        row.extend(key.iter().cloned().chain([Value::Int64(hash_of(key))]));
+        self.sorter.push(row, frame)
+    }
+
+    pub(super) fn finish(self, frame: &Frame<'_>) -> Result<DiskTable, Error> {
+        let (mut sorted, mut index) = (self.sorter.finish()?, Vec::new());
+        let block_bytes = if self.has_keys { BLOCK_BYTES } else { usize::MAX };
+        let mut rows = Spool::on_disk(frame.spool_space()).with_blocks_of(block_bytes);
+        while let Some(row) = sorted.next_row()? {
+            if rows.len().is_multiple_of(INDEX_INTERVAL) {
+                index.push(stored_hash(&row));
+            }
+            rows.push(row)?;
+        }
+        Ok(DiskTable { rows, index })
+    }
+}
+
 impl DiskTable {
     /// A table of the rows that were `read` into memory, and of the `rest`.
     pub(super) async fn new(
@@ -48,29 +81,36 @@ impl DiskTable {
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
     ) -> Result<DiskTable, Error> {
-        let mut sorter = Sorter::new(vec![SortKey::ascending(plan.input.columns.len() + plan.keys.len())]);
+        let mut builder = DiskTableBuilder::new(plan.input.columns.len(), plan.keys.len());
         let (mut next, mut key) = (Some(read), Row::new());
         while let Some(rows) = next {
-            for mut row in rows {
+            for row in rows {
                 Expr::eval_all(&plan.keys, &frame.scope(), &row, &mut key)?;
-                if !key.iter().any(Value::is_null) {
-                    let hash = Value::Int64(hash_of(&key));
-                    row.extend(key.drain(..).chain([hash]));
-                    sorter.push(row, frame)?;
-                }
+                builder.push(row, &key, frame)?;
             }
             next = rest.pull(&plan.input, frame, reader, usize::MAX).await?;
         }
-        let (mut sorted, mut index) = (sorter.finish()?, Vec::new());
-        let block_bytes = if plan.keys.is_empty() { usize::MAX } else { BLOCK_BYTES };
-        let mut rows = Spool::on_disk(frame.spool_space()).with_blocks_of(block_bytes);
-        while let Some(row) = sorted.next_row()? {
-            if rows.len().is_multiple_of(INDEX_INTERVAL) {
-                index.push(stored_hash(&row));
+        builder.finish(frame)
+    }
+
+    pub(super) fn contains(&self, key: Row) -> Result<bool, Error> {
+        let mut lookup = self.find(key);
+        while let Some(rows) = self.next_rows(&mut lookup)? {
+            if !rows.is_empty() {
+                return Ok(true);
             }
-            rows.push(row)?;
         }
-        Ok(DiskTable { rows, index })
+        Ok(false)
+    }
+
+    /// The number of rows.
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Some keys, from the row at `position` on, of a table whose rows have no other columns.
+    pub(super) fn keys_from(&self, position: usize) -> Result<Vec<Row>, Error> {
+        Ok(self.rows.read(position)?.iter().map(|row| row[..row.len() - 1].to_vec()).collect())
     }
 
     pub(super) fn find(&self, key: Row) -> Lookup {

@@ -1,12 +1,14 @@
 //! The rows of an IN subquery, and the three-valued test of whether values are among them.
 //!
-//! Rows that do not fit in memory are spooled, and read once for each batch of values.
+//! Rows that do not fit in memory go to a [`DiskTable`]. Those that cannot be hashed are spooled, and read once for
+//! each batch of values.
 
 use std::collections::HashSet;
 
 use foldhash::fast::RandomState;
 
 use super::correlated::Probe;
+use super::disk_table::{DiskTable, DiskTableBuilder};
 use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::spill::{Reservation, Spool};
@@ -24,10 +26,23 @@ type Operands = [(Computed, BinaryFn)];
 
 pub(super) struct Members {
     resident: MemberSet,
-    overflow: Option<Spool>,
+    overflow: Option<Overflow>,
     /// The memory that all rows would take.
     pub bytes: usize,
     _reservation: Reservation,
+}
+
+struct Overflow {
+    hashed: DiskTable,
+    others: Spool,
+}
+
+fn can_hash(operands: &Operands) -> bool {
+    operands.iter().all(|(_, equal)| alike(&equal.left, &equal.right))
+}
+
+fn has_null(row: &[Value]) -> bool {
+    row.iter().any(Value::is_null)
 }
 
 struct MemberSet {
@@ -52,10 +67,23 @@ impl Members {
             if overflow.is_none() && reservation.fits(bytes, frame) {
                 rows.extend(more);
             } else {
-                overflow.get_or_insert_with(|| Spool::on_disk(frame.spool_space())).extend(more)?;
+                let (hashed, others) = overflow.get_or_insert_with(|| {
+                    (DiskTableBuilder::new(0, operands.len()), Spool::on_disk(frame.spool_space()))
+                });
+                for row in more {
+                    if can_hash(operands) && !has_null(&row) {
+                        hashed.push(Row::new(), &row, frame)?;
+                    } else {
+                        others.push(row)?;
+                    }
+                }
             }
             quorate_budget::check()?;
         }
+        let overflow = match overflow {
+            Some((hashed, others)) => Some(Overflow { hashed: hashed.finish(frame)?, others }),
+            None => None,
+        };
         Ok(Members { resident: MemberSet::new(rows, operands), overflow, bytes, _reservation: reservation })
     }
 
@@ -71,28 +99,42 @@ impl Members {
         for place in places {
             results[*place] = self.resident.contains(&tuples[*place], operands, frame)?.into();
         }
-        let Some(overflow) = &self.overflow else { return Ok(()) };
-        let (mut open, mut position) = (places.to_vec(), 0);
-        loop {
-            open.retain(|place| results[*place] != Value::Bool(true));
-            if open.is_empty() || position == overflow.len() {
-                return Ok(());
-            }
-            let rows = overflow.read(position)?.into_owned();
-            position += rows.len();
-            let block = MemberSet::new(rows, operands);
-            for place in &open {
-                let found = block.contains(&tuples[*place], operands, frame)?;
-                results[*place] = logic::or(results[*place].as_bool()?, found).into();
+        let Some(Overflow { hashed, others }) = &self.overflow else { return Ok(()) };
+        for place in places {
+            if results[*place] != Value::Bool(true) && hashed.contains(tuples[*place].clone())? {
+                results[*place] = Value::Bool(true);
             }
         }
+        let mut scan = |mut open: Vec<usize>, count: usize, read: &dyn Fn(usize) -> Result<Vec<Row>, Error>| {
+            let mut position = 0;
+            loop {
+                // A tuple with a NULL can get no further than unknown.
+                open.retain(|place| {
+                    results[*place] != if has_null(&tuples[*place]) { Value::Null } else { true.into() }
+                });
+                if open.is_empty() || position == count {
+                    return Ok::<_, Error>(());
+                }
+                let rows = read(position)?;
+                position += rows.len();
+                let block = MemberSet::new(rows, operands);
+                for place in &open {
+                    let found = block.contains(&tuples[*place], operands, frame)?;
+                    results[*place] = logic::or(results[*place].as_bool()?, found).into();
+                }
+                quorate_budget::check()?;
+            }
+        };
+        let with_nulls = places.iter().copied().filter(|place| has_null(&tuples[*place])).collect();
+        scan(with_nulls, hashed.len(), &|position| hashed.keys_from(position))?;
+        scan(places.to_vec(), others.len(), &|position| Ok(others.read(position)?.into_owned()))
     }
 }
 
 impl MemberSet {
     fn new(mut rows: Vec<Row>, operands: &Operands) -> MemberSet {
-        let is_hashed = rows.len() > UNHASHED_MAX && operands.iter().all(|(_, equal)| alike(&equal.left, &equal.right));
-        let hashed = rows.extract_if(.., |row| is_hashed && !row.iter().any(Value::is_null)).collect();
+        let is_hashed = rows.len() > UNHASHED_MAX && can_hash(operands);
+        let hashed = rows.extract_if(.., |row| is_hashed && !has_null(row)).collect();
         MemberSet { hashed, others: rows }
     }
 
@@ -100,7 +142,7 @@ impl MemberSet {
         if self.hashed.contains(values) {
             return Ok(Some(true));
         }
-        let has_null = values.iter().any(Value::is_null);
+        let has_null = has_null(values);
         let mut result = Some(false);
         for row in self.others.iter().chain(self.hashed.iter().take_while(|_| has_null)) {
             let mut equal = Some(true);
