@@ -363,7 +363,7 @@ pub struct FunctionSig {
     pub volatility: Volatility,
     /// Whether NULL for any argument gives NULL without a call.
     pub strict: bool,
-    /// It may wait for other instances, so the executor has to await it.
+    /// Whether it may wait for other instances, so that the executor has to await it.
     pub waits: bool,
     /// Whether the last argument is an array whose elements are the variadic arguments.
     pub spreads_array: bool,

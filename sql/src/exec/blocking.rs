@@ -10,19 +10,19 @@ use crate::plan::select::SelectPlan;
 use crate::value::Row;
 
 /// The last such stage of a query, or else its grouping, once it has had all rows.
-pub(super) enum Buffered {
+pub(super) enum BlockingStage {
     /// The output has still to be evaluated for these.
     Groups(Groups),
     Distinct(Aggregation),
     Sorted(SortedRows),
 }
 
-impl Buffered {
+impl BlockingStage {
     pub(super) fn is_done(&self) -> bool {
         match self {
-            Buffered::Groups(groups) => groups.is_done(),
-            Buffered::Distinct(distinct) => distinct.is_done(),
-            Buffered::Sorted(sorted) => sorted.peek().is_none(),
+            BlockingStage::Groups(groups) => groups.is_done(),
+            BlockingStage::Distinct(distinct) => distinct.is_done(),
+            BlockingStage::Sorted(sorted) => sorted.peek().is_none(),
         }
     }
 }
@@ -61,10 +61,12 @@ impl OutputSink {
         wanted: usize,
         meter: Option<&Meter>,
         frame: &Frame<'_>,
-    ) -> Result<Buffered, Error> {
+    ) -> Result<BlockingStage, Error> {
         let mut distinct = match self {
-            OutputSink::Sort(sorter) => return sorter.finish().map(Buffered::Sorted),
-            OutputSink::Distinct(distinct) if plan.order_by.is_empty() => return Ok(Buffered::Distinct(*distinct)),
+            OutputSink::Sort(sorter) => return sorter.finish().map(BlockingStage::Sorted),
+            OutputSink::Distinct(distinct) if plan.order_by.is_empty() => {
+                return Ok(BlockingStage::Distinct(*distinct));
+            }
             OutputSink::Distinct(distinct) => distinct,
         };
         let mut sorter = sorter(plan, wanted);
@@ -75,6 +77,6 @@ impl OutputSink {
                 crate::cancel::yield_now().await;
             }
         }
-        sorter.finish().map(Buffered::Sorted)
+        sorter.finish().map(BlockingStage::Sorted)
     }
 }

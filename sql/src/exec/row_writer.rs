@@ -163,7 +163,7 @@ impl RowWriter {
         );
         let before = old.map(|old| &old.row[..]);
         match &mut new {
-            Some(new) if target.calls_routines => Box::pin(self.complete(before, new, context, transaction)).await?,
+            Some(new) if target.must_await => Box::pin(self.complete(before, new, context, transaction)).await?,
             Some(new) => complete(&target, &Scope::of(context), before, new)?,
             None => {}
         }

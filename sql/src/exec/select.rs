@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::aggregate::Groups;
-use super::blocking::{Buffered, OutputSink};
+use super::blocking::{BlockingStage, OutputSink};
 use super::profile::{Meter, Part, Stopwatch};
 use super::pushdown::Pushed;
 use super::source::{Found, Pulled, SourceState, TableReader, deeper, lock};
@@ -52,7 +52,7 @@ pub struct SelectStream {
     /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
     is_pushdown_deferred: bool,
     /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages stream.
-    buffered: Option<Box<Buffered>>,
+    buffered: Option<Box<BlockingStage>>,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,
     /// Rows that a volatile WHERE has not been evaluated for yet, with the number of its conditions that remain.
@@ -360,11 +360,11 @@ impl SelectStream {
             None => Box::new(self.collect(plan, run, storage).await?),
         };
         let rows = match (&mut *buffered, &plan.grouping) {
-            (Buffered::Sorted(sorted), _) => sorted.next_batch()?,
-            (Buffered::Distinct(distinct), _) => {
+            (BlockingStage::Sorted(sorted), _) => sorted.next_batch()?,
+            (BlockingStage::Distinct(distinct), _) => {
                 distinct.next_batch(&[], run)?.inspect(|rows| self.count(Stage::Distinct, rows.len()))
             }
-            (Buffered::Groups(groups), Some(grouping)) => {
+            (BlockingStage::Groups(groups), Some(grouping)) => {
                 if self.unprojected.len() == 0 {
                     let mut rows = self.next_groups(groups, grouping, run)?.unwrap_or_default();
                     rows.truncate(self.wanted());
@@ -372,7 +372,7 @@ impl SelectStream {
                 }
                 Some(project_some(plan, run, &mut self.unprojected, demand)?)
             }
-            (Buffered::Groups(_), None) => return Err(Error::internal("a query without grouping has groups")),
+            (BlockingStage::Groups(_), None) => return Err(Error::internal("a query without grouping has groups")),
         };
         self.buffered = Some(buffered);
         Ok(rows)
@@ -399,7 +399,7 @@ impl SelectStream {
         plan: &SelectPlan,
         run: &Frame<'_>,
         storage: &mut Reader<'_>,
-    ) -> Result<Buffered, Error> {
+    ) -> Result<BlockingStage, Error> {
         let wanted = self.wanted();
         if let (Some(_), SourceState::Table(reader), Source::Table(access)) = (self.left, &self.source, &plan.source)
             && reader.needs_locking(access)
@@ -407,7 +407,7 @@ impl SelectStream {
             let _stopwatch = self.time(Part::Source);
             let rows = Box::pin(sorted_and_locked(wanted, plan, access, run, storage)).await?;
             self.count(Stage::Source, rows.len());
-            return Ok(Buffered::Sorted(SortedRows::of(rows)));
+            return Ok(BlockingStage::Sorted(SortedRows::of(rows)));
         }
         let mut sink = OutputSink::new(plan, wanted);
         let mut project = |rows: Vec<Row>| {
@@ -441,7 +441,7 @@ impl SelectStream {
         }
         self.source.release();
         if !plan.distinct && plan.order_by.is_empty() {
-            return Ok(Buffered::Groups(groups));
+            return Ok(BlockingStage::Groups(groups));
         }
         while let Some(rows) = self.next_groups(&mut groups, grouping, run)? {
             project(rows)?;

@@ -95,7 +95,7 @@ impl Triggers {
         })
     }
 
-    fn condition_calls_routine(&self, at: usize) -> bool {
+    fn condition_must_await(&self, at: usize) -> bool {
         let condition = self.target.triggers.as_ref().and_then(|bound| bound.conditions[at].as_ref());
         condition.is_some_and(|condition| condition.expr.must_await())
     }
@@ -108,7 +108,7 @@ impl Triggers {
     /// Whether a routine may run between the changes of two rows.
     pub(super) fn run_between_rows(&self) -> bool {
         self.enabled().any(|(at, trigger)| {
-            trigger.for_each_row && (trigger.time != TriggerTime::After || self.condition_calls_routine(at))
+            trigger.for_each_row && (trigger.time != TriggerTime::After || self.condition_must_await(at))
         })
     }
 

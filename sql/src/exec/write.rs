@@ -180,7 +180,7 @@ impl<'a> Changes<'a> {
         row: &mut [Value],
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        if target.calls_routines {
+        if target.must_await {
             let run = self.run;
             Box::pin(self.writer().complete(old, row, &run.context, transaction)).await
         } else {

@@ -18,7 +18,6 @@ use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, Transaction, TxnError};
 use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{Epoch, GatewayId, SetId};
-use tokio::sync::Semaphore;
 
 use super::durability::Durability;
 use super::errors::session_error;

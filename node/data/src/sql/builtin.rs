@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
 use quorate_levels::FeatureLevel;
 use quorate_sql::catalog::{Catalog, Roles, RolesChange};
 use quorate_sql::databases::DatabaseInfo;

@@ -131,8 +131,10 @@ pub struct Binder<'a> {
     pub(super) may_wait: bool,
     /// Whether it signals other sessions.
     pub(super) signals: bool,
-    /// The number of calls so far of built-in functions with side effects.
-    pub(super) acting_calls: usize,
+    /// Whether a built-in function with side effects has been bound.
+    pub(super) has_side_effect_call: bool,
+    /// The slots that are lazy only because of such a function.
+    pub(super) side_effect_slots: Vec<usize>,
     /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
     pub(super) only_reads: bool,
     /// Whether a subquery runs only when its value is needed.
@@ -201,7 +203,8 @@ impl<'a> Binder<'a> {
             locking: 0,
             may_wait: false,
             signals: false,
-            acting_calls: 0,
+            has_side_effect_call: false,
+            side_effect_slots: Vec::new(),
             only_reads: false,
             has_lazy_subquery: false,
             needs: Vec::new(),

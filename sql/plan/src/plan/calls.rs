@@ -243,7 +243,7 @@ impl Binder<'_> {
             }
         }
         let ty = function.result.clone();
-        self.acting_calls += usize::from(has_side_effects(&function.name));
+        self.has_side_effect_call |= has_side_effects(&function.name);
         let call = Typed::new(Expr::Function(Box::new(function), arguments), ty);
         match first {
             Some(first) => self.with_domain_of_argument(name, call, first),

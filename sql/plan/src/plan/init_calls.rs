@@ -1,8 +1,8 @@
 //! Calls that run at most once per statement.
 //!
-//! An uncorrelated subquery that calls routines, or built-in functions with side effects, is lazy: it runs when its value
-//! is first needed. The parts of a condition that are the same for all rows run before the first row instead, so that
-//! access paths and pushdown can use their values.
+//! An uncorrelated subquery that calls routines is lazy: it runs when its value is first needed. So is one that contains
+//! or follows a built-in function with side effects, which keeps `currval` after `nextval`. The parts of a condition
+//! that are the same for all rows run before the first row instead, so that access paths and pushdown can use them.
 
 use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
@@ -12,7 +12,7 @@ use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::types::Type;
 
-/// A prerequisite that calls routines.
+/// A prerequisite that calls routines or has side effects.
 #[derive(Clone, Debug)]
 pub struct Calling {
     pub prerequisite: Prerequisite,
@@ -49,31 +49,35 @@ impl Prerequisite {
     }
 }
 
-/// The numbers of prerequisites, of routines and of calls with side effects before a subquery is bound.
+/// The numbers of prerequisites and of routines before a subquery is bound.
 #[derive(Clone, Copy)]
-pub(super) struct SubqueryStart(usize, usize, usize);
+pub(super) struct SubqueryStart(usize, usize);
 
 fn is_row_independent(expr: &Expr) -> bool {
-    !expr.uses_columns() && !expr.is_volatile() && !expr.has_effects()
+    let is_order_sensitive = |callee: &Callee| matches!(callee, Callee::Subquery { has_side_effects: true, .. });
+    !expr.uses_columns() && !expr.is_volatile() && !expr.has_effects() && !expr.any_call(is_order_sensitive)
 }
 
 impl Binder<'_> {
     pub(super) fn subquery_start(&self) -> SubqueryStart {
-        SubqueryStart(self.prerequisites.len(), self.routines.len(), self.acting_calls)
+        SubqueryStart(self.prerequisites.len(), self.routines.len())
     }
 
     /// The value of an uncorrelated subquery. If it is lazy, so are its own prerequisites.
     pub(super) fn subquery_slot(&mut self, prerequisite: Prerequisite, start: SubqueryStart) -> Expr {
-        let (SubqueryStart(first, routines, acting_calls), last) = (start, self.prerequisites.len());
+        let (SubqueryStart(first, routines), last) = (start, self.prerequisites.len());
         let plan = prerequisite.query().filter(|_| !self.routines.is_empty());
         let has_calls = self.routines.len() > routines || plan.is_some_and(SelectPlan::has_calls);
         let has_effects =
             self.routines[routines..].iter().any(|it| is_volatile(it)) || plan.is_some_and(SelectPlan::has_effects);
         // Without routines a statement takes no mark, so a subquery that ran late would see the statement's writes.
         let reads_nothing = first == last && prerequisite.query().is_some_and(|it| matches!(it.source, Source::OneRow));
-        let acts = self.acting_calls > acting_calls && (self.only_reads || reads_nothing);
+        let may_run_late = self.only_reads || reads_nothing;
+        let has_side_effects = prerequisite.query().is_some_and(SelectPlan::is_volatile) && self.has_side_effect_call;
         self.prerequisites.push(prerequisite);
-        if !has_calls && !acts {
+        if !has_calls && !(self.has_side_effect_call && may_run_late) {
+            // This one runs before the first row, and it may depend on the side effects of those before it.
+            self.run_side_effects_first();
             return Expr::Slot(last);
         }
         self.has_lazy_subquery = true;
@@ -82,7 +86,16 @@ impl Binder<'_> {
             let own = std::mem::replace(&mut self.prerequisites[*slot], Prerequisite::Unused);
             self.prerequisites[*slot] = own.timed(Timing::Lazy);
         }
-        Callee::Subquery { slots, has_effects }.over(Vec::new())
+        self.side_effect_slots.extend(slots.iter().filter(|_| !has_calls));
+        Callee::Subquery { slots, has_effects, has_side_effects }.over(Vec::new())
+    }
+
+    fn run_side_effects_first(&mut self) {
+        for slot in std::mem::take(&mut self.side_effect_slots) {
+            if let Prerequisite::Calling(calling) = &mut self.prerequisites[slot] {
+                calling.timing = Timing::Required;
+            }
+        }
     }
 
     /// Moves an expression without columns before the first row, if it must be awaited.
@@ -150,7 +163,7 @@ impl Binder<'_> {
 
     /// Makes a lazy subquery run before the first row, and returns its value.
     fn eager_subquery(&mut self, callee: &Callee) -> Option<Expr> {
-        let Callee::Subquery { slots, has_effects } = callee else { return None };
+        let Callee::Subquery { slots, has_effects, .. } = callee else { return None };
         for slot in slots {
             let own = std::mem::replace(&mut self.prerequisites[*slot], Prerequisite::Unused);
             self.prerequisites[*slot] = match own {

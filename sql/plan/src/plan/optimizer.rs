@@ -161,6 +161,9 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
     /// Chooses the access path of a query whose stages stay as they are.
     fn simple_query(&mut self, plan: &mut SelectPlan, goal: Option<f64>) -> Result<(), Error> {
+        if calls::project_after_lock(plan) {
+            return self.searched_query(plan, goal).map(drop);
+        }
         if self.stages_call(plan) || matches!(&plan.source, Source::Table(access) if access.policies_need_subplans()) {
             calls::lock_after_calls(plan);
         }

@@ -27,13 +27,15 @@ pub enum Callee {
     Routine(RoutineCall),
     /// Returns its argument if that satisfies domain constraints which call routines.
     Domain(DomainCheck),
-    /// An uncorrelated subquery that calls routines. It runs when its value is first needed.
+    /// An uncorrelated subquery that calls routines or has side effects. It runs when its value is first needed.
     Subquery {
         /// The lazy slots to fill, in order. The last has the value. Empty where it stands for the calls in a
         /// materialized CTE.
         slots: Vec<usize>,
         /// Whether it may run a VOLATILE routine.
         has_effects: bool,
+        /// Whether it may call a built-in function with side effects.
+        has_side_effects: bool,
     },
 }
 
@@ -184,7 +186,11 @@ impl Calls for SelectPlan {
                 Source::Subquery(plan, _) => any([&**plan], test),
                 Source::Cte(scan) => {
                     scan.header.has_calls
-                        && test(&Callee::Subquery { slots: Vec::new(), has_effects: scan.header.has_effects })
+                        && test(&Callee::Subquery {
+                            slots: Vec::new(),
+                            has_effects: scan.header.has_effects,
+                            has_side_effects: false,
+                        })
                 }
                 Source::Locked(locked) => locked.rows.any_call(test),
                 Source::Relational(node) => node.any_call(test),
@@ -230,7 +236,7 @@ impl Calls for super::views::RowCheck {
 impl Calls for super::target::Target {
     /// Only the checks count. Indexes and generated columns are evaluated without a transaction.
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        self.calls_routines && any(self.checks.iter().chain(self.domain_checks.iter().map(|(_, it)| it)), test)
+        self.must_await && any(self.checks.iter().chain(self.domain_checks.iter().map(|(_, it)| it)), test)
     }
 }
 

@@ -42,7 +42,7 @@ pub struct Target {
     pub generated: Vec<(usize, Expr)>,
     pub twins: Option<Twins>,
     /// Whether its checks or those of its domains call user-defined routines.
-    pub calls_routines: bool,
+    pub must_await: bool,
     /// `None` if it has no triggers.
     pub triggers: Option<Box<BoundTriggers>>,
     pub partition_constraint: PartitionConstraint,
@@ -277,7 +277,7 @@ impl<'a> Binder<'a> {
         });
         let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
         Ok(Arc::new(Target {
-            calls_routines: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::must_await),
+            must_await: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::must_await),
             twins: twins.transpose()?,
             codec: codec(&table),
             indexes,

@@ -347,7 +347,7 @@ impl Binder<'_> {
             refusal = Some(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
         if offset.must_await() && offset.refers_out() {
-            let feature = "a user-defined function of an outer row in a frame offset";
+            let feature = "a user-defined or sequence function of an outer row in a frame offset";
             refusal = Some(Error::unsupported(feature, "Compute it in the outer query."));
         }
         match refusal {

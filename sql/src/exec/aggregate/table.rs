@@ -30,7 +30,7 @@ pub(in crate::exec) struct Aggregation {
     width: usize,
     /// Empty once the first group has been returned.
     table: Table,
-    finished: Finished,
+    finished: RemainingGroups,
     /// The partitions that have had no table yet.
     pending: Vec<(Spool, u32)>,
 }
@@ -55,7 +55,7 @@ struct Overflow {
 
 /// The groups of a table that have not been returned yet.
 #[derive(Default)]
-struct Finished {
+struct RemainingGroups {
     groups: std::ops::Range<usize>,
     keys: std::vec::IntoIter<Value>,
     states: std::vec::IntoIter<State>,
@@ -66,7 +66,7 @@ struct Finished {
 impl Aggregation {
     /// For keys of `width` columns.
     pub(in crate::exec) fn new(width: usize) -> Aggregation {
-        Aggregation { width, table: Table::new(width, 0), finished: Finished::default(), pending: Vec::new() }
+        Aggregation { width, table: Table::new(width, 0), finished: RemainingGroups::default(), pending: Vec::new() }
     }
 
     /// Must precede all rows.
@@ -107,7 +107,7 @@ impl Aggregation {
         frame: &Frame<'_>,
     ) -> Result<Option<Vec<Row>>, Error> {
         if self.finished.groups.is_empty() {
-            self.finished = Finished::default();
+            self.finished = RemainingGroups::default();
             let table = if self.table.numbers.len() > 0 {
                 std::mem::replace(&mut self.table, Table::new(self.width, 0))
             } else if let Some((partition, depth)) = self.pending.pop() {
@@ -117,7 +117,7 @@ impl Aggregation {
             };
             self.finished = table.finish(&mut self.pending)?;
         }
-        let Finished { groups, keys, states, deferred, .. } = &mut self.finished;
+        let RemainingGroups { groups, keys, states, deferred, .. } = &mut self.finished;
         let (mut rows, mut bytes) = (Vec::with_capacity(groups.len().min(BATCH_ROWS)), 0);
         while rows.len() < BATCH_ROWS
             && bytes < BATCH_BYTES
@@ -269,7 +269,7 @@ impl Table {
         Ok(())
     }
 
-    fn finish(self, pending: &mut Vec<(Spool, u32)>) -> Result<Finished, Error> {
+    fn finish(self, pending: &mut Vec<(Spool, u32)>) -> Result<RemainingGroups, Error> {
         let mut deferred = Vec::new();
         if let Some(overflow) = self.overflow {
             overflow.partitions.finish_onto(pending)?;
@@ -277,7 +277,7 @@ impl Table {
                 deferred.push(sorter.map(Sorter::finish).transpose()?);
             }
         }
-        Ok(Finished {
+        Ok(RemainingGroups {
             groups: 0..self.numbers.len(),
             keys: self.numbers.into_keys().into_iter(),
             states: self.states.into_iter(),

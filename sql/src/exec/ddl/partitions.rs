@@ -96,7 +96,7 @@ impl Editor<'_> {
                 format!("cannot {verb} a temporary relation as partition of permanent relation \"{}\"", old.name);
             return Err(wrong_type(message));
         }
-        let bound = self.evaluate_bound(&old, &table.name, bound)?;
+        let bound = self.evaluate_bound(&old, &table.name, bound).await?;
         self.edit_partitions(parent, |partitioning| partitioning.insert(Partition { table: child, bound }))?;
         self.edit(child, |table| table.parent = Some(PartitionParent { table: parent, inherited: Vec::new() }))?;
         let catalog = self.catalog();

@@ -77,10 +77,10 @@ impl Editor<'_> {
             let is_convertible =
                 value.is_immutable() && !has_domain && keeps_collation && may_have_twins(&old, *position, keys_stay);
             // An online rewrite evaluates expressions without a transaction.
-            let calls_routines = value.must_await()
+            let must_await = value.must_await()
                 || (self.context.catalog.has_routines()
-                    && self.context.binder().target(old.clone().into())?.calls_routines);
-            if is_convertible && !calls_routines && self.goes_online(&old).await? {
+                    && self.context.binder().target(old.clone().into())?.must_await);
+            if is_convertible && !must_await && self.goes_online(&old).await? {
                 let using = self.context.binder().with_stored_names(&conversion(change));
                 return self.rewrite_online(table, *position, &using).await;
             }

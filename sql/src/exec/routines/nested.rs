@@ -402,9 +402,9 @@ impl Invocation<'_> {
     /// Converts each row to the result type, if there is one.
     async fn converted(&mut self, mut rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, Error> {
         let Some(conversion) = &nested_part(&run.plan)?.result else { return Ok(rows) };
-        let calls_routine = conversion.must_await();
+        let must_await = conversion.must_await();
         for row in &mut rows {
-            *row = if calls_routine {
+            *row = if must_await {
                 Box::pin(evaluate::values(std::slice::from_ref(conversion), row, run, self.transaction)).await?
             } else {
                 vec![conversion.eval(&run.scope(), row)?]

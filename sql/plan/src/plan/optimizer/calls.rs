@@ -1,5 +1,5 @@
-//! Rules for queries that call user-defined routines. Only a subplan operator can evaluate a call, so scans, hash
-//! joins and row locks must get their inputs without any.
+//! Rules for queries that call user-defined routines or functions that wait. Only a subplan operator can evaluate such
+//! a call, so scans, hash joins and row locks must get their inputs without any.
 
 use super::Optimizer;
 use super::logical::{Columns, Id, Rel};
@@ -16,6 +16,37 @@ use crate::plan::operator::JoinType;
 use crate::plan::routine_call::Calls as _;
 use crate::plan::select::{SelectPlan, SortKey, Source};
 use crate::types::Type;
+
+/// Moves the select list of a query that locks the rows of its one table above the locks, if only that list has to be
+/// awaited. `nextval` and advisory locks then run once for each returned row, and never for a skipped one.
+pub(super) fn project_after_lock(plan: &mut SelectPlan) -> bool {
+    let Source::Table(access) = &plan.source else { return false };
+    let sort_keys = || plan.order_by.iter().map(|key| &plan.output[key.place]);
+    let awaits_earlier =
+        sort_keys().any(Expr::is_volatile) || plan.filter.iter().chain(sort_keys()).any(Expr::must_await);
+    if access.lock.is_none() || awaits_earlier || plan.has_calls() || !plan.output.iter().any(Expr::must_await) {
+        return false;
+    }
+    let read = access.columns.iter().map(|position| &access.table.columns[*position]);
+    let mut columns = Vec::from_iter(read.map(|column| Column::plain(&column.name, column.ty.clone())));
+    columns.extend(access.with_key.then(|| Column::plain("?column?", Type::Bytea)));
+    let width = columns.len();
+    let types = Vec::from_iter(plan.columns.iter().map(|column| &column.ty).chain(&plan.hidden));
+    let locked = SelectPlan {
+        output: (0..width).map(Expr::Column).chain(sort_keys().cloned()).collect(),
+        columns: columns.into(),
+        hidden: plan.order_by.iter().map(|key| types[key.place].clone()).collect(),
+        order_by: plan.order_by.iter().zip(width..).map(|(key, place)| SortKey { place, ..*key }).collect(),
+        ..plan.clone()
+    };
+    let source = Source::Subquery(Box::new(locked), (0..width).collect());
+    *plan = SelectPlan {
+        output: plan.output[..plan.columns.len()].to_vec(),
+        columns: plan.columns.clone(),
+        ..rows(source, Vec::new(), Vec::new())
+    };
+    true
+}
 
 /// Splits a query that locks the rows of its one table into a query without locks and a step that locks its rows.
 pub(super) fn lock_after_calls(plan: &mut SelectPlan) {

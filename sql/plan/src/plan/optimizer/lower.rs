@@ -54,7 +54,7 @@ fn needs_subplan(expr: &Expr) -> bool {
 /// Keeps the subqueries and calls in an aggregate's arguments from running for the rows that its FILTER drops.
 fn guard<'e>(arguments: impl Iterator<Item = &'e mut Expr>, filter: Option<&Expr>) {
     let Some(filter) = filter.filter(|filter| !is_volatile(filter)) else { return };
-    for argument in arguments.filter(|argument| needs_subplan(argument)) {
+    for argument in arguments.filter(|argument| needs_subplan(argument) || argument.is_volatile()) {
         *argument = Expr::Case { branches: vec![(filter.clone(), argument.clone())], otherwise: Box::new(null()) };
     }
 }
@@ -147,14 +147,14 @@ impl Optimizer<'_, '_> {
         Ok((rel, row.split_off(row.len() - 1)))
     }
 
-    /// Makes a FILTER that calls a volatile routine a column of the input, so that it can guard the arguments.
+    /// Makes a volatile FILTER a column of the input, so that it can guard the arguments.
     fn compute_filter(
         &mut self,
         filter: &mut Option<Expr>,
         (rel, row): &mut Lowered,
         scopes: &mut Scopes,
     ) -> Result<(), Error> {
-        if let Some(filter) = filter.as_mut().filter(|filter| filter.has_effects()) {
+        if let Some(filter) = filter.as_mut().filter(|filter| filter.has_effects() || is_volatile(filter)) {
             let (id, value) = (self.new_column("", &Type::Bool), self.lower_expression(filter, row, scopes)?);
             super::rewrite::replace(rel, |rel| rel.map(vec![(id, value)]));
             *filter = Expr::Column(row.len());
@@ -420,7 +420,8 @@ impl Optimizer<'_, '_> {
         scopes: &mut Scopes,
     ) -> Result<Expr, Error> {
         let lowered = self.lower_expression(expr, row, scopes)?;
-        if !needs_subplan(expr) {
+        // Volatile functions keep their order: `currval` must follow the `nextval` of its row.
+        if !needs_subplan(expr) && (hoisted.is_empty() || !expr.is_volatile()) {
             return Ok(lowered);
         }
         let id = self.new_column("", &Type::Unknown);

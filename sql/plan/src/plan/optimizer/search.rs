@@ -30,7 +30,7 @@ const ROWS_PER_GROUP: f64 = 5.0;
 const MANY_GROUPS: f64 = 30_000.0;
 /// Reading in that order may cost this many times as much.
 const ORDERED_COST_MAX: f64 = 2.5;
-/// The rows of one key value are in memory together, so no value may have more.
+/// The most rows that one key value may have. Larger groups would spill, which costs more than the order saves.
 const CHUNK_ROWS_MAX: f64 = 50_000.0;
 
 /// A sort key over column ids.

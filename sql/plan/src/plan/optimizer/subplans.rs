@@ -76,8 +76,9 @@ impl Optimizer<'_, '_> {
         let estimate = Estimate { total: estimate.total + estimate.rows * outer.cost_per_row, ..estimate };
         let held = input.held + outer.held;
         // Subplans run for a batch of rows, one value after the other. `currval` must still follow its row's `nextval`.
-        let is_interleaved = values.iter().any(|(_, value)| self.has_subplan(value))
-            && values.iter().any(|(_, value)| value.is_volatile() && value.must_await());
+        let awaits_volatile = values.iter().any(|(_, value)| value.is_volatile() && value.must_await());
+        let is_interleaved = awaits_volatile
+            && values.iter().any(|(_, value)| self.has_subplan(value) || (value.is_volatile() && !value.must_await()));
         let is_sequential = is_interleaved || values.iter().any(|(_, value)| self.has_effects(value));
         let is_lazy = is_sequential
             || input.plan.is_volatile()

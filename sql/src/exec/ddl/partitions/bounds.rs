@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::{Editor, invalid_definition, invalid_table, partitioning_of};
 use crate::catalog::{BoundValue, PartitionKey, Partitioning, Table, admit_key, range_end};
 use crate::error::{Error, SqlState};
+use crate::exec::evaluate::without_transaction;
 use crate::format::{FormatSettings, to_text};
 use crate::parse::ddl::{IndexElement, Indexed, PartitionBound, PartitionBy, PartitionStrategy, RangeLimit};
-use crate::plan::expression::Scope;
 use crate::plan::name_scope::Clause;
 use crate::virtual_tables::operator_class_name;
 
@@ -79,8 +79,8 @@ impl Editor<'_> {
     }
 
     /// The bound for the new partition `name`, if it suits the key of `parent` and overlaps no other.
-    pub(super) fn evaluate_bound(
-        &self,
+    pub(super) async fn evaluate_bound(
+        &mut self,
         parent: &Table,
         name: &str,
         written: &PartitionBound<String>,
@@ -94,13 +94,14 @@ impl Editor<'_> {
             (PartitionStrategy::List, PartitionBound::List(texts)) => {
                 let mut values: Vec<BoundValue> = Vec::new();
                 for text in texts {
-                    let value = self.bound_value(parent, &partitioning.keys[0], text)?;
+                    let value = self.bound_value(parent, &partitioning.keys[0], text).await?;
                     values.extend(values.iter().all(|known| known.encoded != value.encoded).then_some(value));
                 }
                 PartitionBound::List(values)
             }
             (PartitionStrategy::Range, PartitionBound::Range { from, to }) => {
-                let (from, to) = (self.range_limits(parent, "FROM", from)?, self.range_limits(parent, "TO", to)?);
+                let (from, to) =
+                    (self.range_limits(parent, "FROM", from).await?, self.range_limits(parent, "TO", to).await?);
                 if range_end(&from) >= range_end(&to) {
                     let [from, to] = [&from, &to].map(|limits| parent.range_text(limits, &self.context.format));
                     return Err(invalid_definition(format!("empty range bound specified for partition \"{name}\""))
@@ -124,8 +125,8 @@ impl Editor<'_> {
         Err(invalid_definition(format!("partition \"{name}\" {conflict} partition \"{other}\"")))
     }
 
-    fn range_limits(
-        &self,
+    async fn range_limits(
+        &mut self,
         parent: &Table,
         word: &str,
         written: &[RangeLimit<String>],
@@ -141,21 +142,24 @@ impl Editor<'_> {
             let message = format!("every bound following {limit} must also be {limit}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
-        let limit = |(limit, key): (&RangeLimit<String>, &PartitionKey)| match limit {
-            RangeLimit::MinValue => Ok(RangeLimit::MinValue),
-            RangeLimit::MaxValue => Ok(RangeLimit::MaxValue),
-            RangeLimit::Value(text) => match self.bound_value(parent, key, text)? {
-                value if value.is_null() => Err(invalid_definition("cannot specify NULL in range bound")),
-                value => Ok(RangeLimit::Value(value)),
-            },
-        };
-        written.iter().zip(keys).map(limit).collect()
+        let mut limits = Vec::with_capacity(keys.len());
+        for (limit, key) in written.iter().zip(keys) {
+            limits.push(match limit {
+                RangeLimit::MinValue => RangeLimit::MinValue,
+                RangeLimit::MaxValue => RangeLimit::MaxValue,
+                RangeLimit::Value(text) => match self.bound_value(parent, key, text).await? {
+                    value if value.is_null() => return Err(invalid_definition("cannot specify NULL in range bound")),
+                    value => RangeLimit::Value(value),
+                },
+            });
+        }
+        Ok(limits)
     }
 
-    fn bound_value(&self, parent: &Table, key: &PartitionKey, text: &str) -> Result<BoundValue, Error> {
+    async fn bound_value(&mut self, parent: &Table, key: &PartitionKey, text: &str) -> Result<BoundValue, Error> {
         let name = key.text(parent, &str::to_owned);
         let expr = self.context.binder().default_expression(text, &name, key.type_in(parent))?;
-        let value = expr.eval(&Scope::of(&self.context), &[])?;
+        let value = without_transaction(&expr, &self.context).await?;
         Ok(BoundValue { encoded: BoundValue::encode(&value)?, text: to_text(&value, &FormatSettings::default()) })
     }
 }
