@@ -1,8 +1,8 @@
 //! Running plans against a transaction.
 //!
 //! [`Run`] is what one execution of a plan owns: the session's context, parameters, and what was worked out first. Streams keep their own
-//! place and are pulled with the transaction handed in each time, so that a half-read result holds no borrow. Rows come in batches.
-//! Operators that hold rows [spill] them beyond their work memory.
+//! place and are pulled with the transaction handed in each time, so that a half-read result holds no borrow. Rows come
+//! in batches. Operators that hold rows [spill] them beyond their work memory.
 
 mod aggregate;
 mod bitmap;

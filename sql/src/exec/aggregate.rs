@@ -1,7 +1,7 @@
 //! GROUP BY and grouping sets: evaluates keys and arguments for a [hash aggregation](table), and applies HAVING.
 //!
-//! With grouping sets, a row is added once for each set. Its key has NULL for the columns outside the set, and ends with
-//! the number of the set.
+//! With grouping sets, a row is added once for each set. Its key has NULL for the columns outside the set, and ends
+//! with the number of the set.
 
 mod state;
 mod table;

@@ -51,7 +51,8 @@ pub struct SelectStream {
     pushed: Option<Pushed>,
     /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
     is_pushdown_deferred: bool,
-    /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages stream.
+    /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages
+    /// stream.
     buffered: Option<Box<BlockingStage>>,
     /// Rows for which WHERE holds, whose output did not fit into the last batch.
     unprojected: std::vec::IntoIter<Row>,

@@ -1,9 +1,9 @@
 //! Cursors: DECLARE, FETCH, MOVE and CLOSE.
 //!
 //! A cursor is a named query in progress, which goes forward only. It shows what its query saw when it was declared,
-//! so its remaining rows are spooled before its own transaction changes anything. Those of a WITH HOLD cursor are spooled
-//! before the commit. If the disk is full (53100), the cursor stays as it was. After an error of its query, a cursor
-//! can only be closed.
+//! so its remaining rows are spooled before its own transaction changes anything. Those of a WITH HOLD cursor are
+//! spooled before the commit. If the disk is full (53100), the cursor stays as it was. After an error of its query, a
+//! cursor can only be closed.
 //!
 //! The rows of a FOR UPDATE or FOR SHARE cursor carry the keys of their stored rows behind the visible columns, until
 //! they are fetched. A row that the transaction has changed by then is skipped.

@@ -34,7 +34,8 @@ fn shown(session: &mut Session, kb: usize, sql: &str) -> Vec<String> {
     rows.unwrap_or_else(|error| panic!("{sql}: {error:?}")).iter().map(|row| format!("{row:?}")).collect()
 }
 
-/// Each query comes with a word of the plan that it is meant to test. A query with ORDER BY at its top must keep its order.
+/// Each query comes with a word of the plan that it is meant to test. A query with ORDER BY at its top must keep its
+/// order.
 fn spilling_changes_nothing(queries: &[(&str, &str)]) {
     let scratch = scratch();
     let session = &mut session_on(&scratch);

@@ -126,8 +126,8 @@ fn without_placement(statement: &str) -> String {
 /// The tables that the scripts make.
 const TABLES: [&str; 7] = ["sale", "shop", "emp", "dept", "refund", "sp", "sq"];
 
-/// A query with each table of its FROM behind a join that changes nothing, so that the gateway does all the work. `None`
-/// for what has no such table.
+/// A query with each table of its FROM behind a join that changes nothing, so that the gateway does all the work.
+/// `None` for what has no such table.
 fn behind_joins(statement: &str) -> Option<String> {
     if !(statement.starts_with("SELECT") || statement.starts_with("WITH")) || statement.contains(" FOR ") {
         return None;

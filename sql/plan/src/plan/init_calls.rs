@@ -1,8 +1,9 @@
 //! Calls that run at most once per statement.
 //!
-//! An uncorrelated subquery that calls routines is lazy: it runs when its value is first needed. So is one that contains
-//! or follows a built-in function with side effects, which keeps `currval` after `nextval`. The parts of a condition
-//! that are the same for all rows run before the first row instead, so that access paths and pushdown can use them.
+//! An uncorrelated subquery that calls routines is lazy: it runs when its value is first needed. So is one that
+//! contains or follows a built-in function with side effects, which keeps `currval` after `nextval`. The parts of a
+//! condition that are the same for all rows run before the first row instead, so that access paths and pushdown can use
+//! them.
 
 use super::binder::{Binder, Prerequisite};
 use super::expression::Expr;
@@ -75,7 +76,8 @@ impl Binder<'_> {
         let may_run_late = self.only_reads || reads_nothing;
         let has_side_effects = prerequisite.query().is_some_and(SelectPlan::is_volatile) && self.has_side_effect_call;
         self.prerequisites.push(prerequisite);
-        if !has_calls && !(self.has_side_effect_call && may_run_late) {
+        let is_lazy = has_calls || (self.has_side_effect_call && may_run_late);
+        if !is_lazy {
             // This one runs before the first row, and it may depend on the side effects of those before it.
             self.run_side_effects_first();
             return Expr::Slot(last);

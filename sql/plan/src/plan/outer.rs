@@ -52,8 +52,8 @@ impl Node {
         self.visit_expressions(levels, &mut |expr, levels| expr.collect_references(levels, found));
     }
 
-    /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row: without them the optimizer
-    /// can turn the query into a join.
+    /// Takes out of a plain query the conditions that are about the row around it only, as conditions on that row:
+    /// without them the optimizer can turn the query into a join.
     pub(super) fn take_guards(&mut self) -> Vec<Expr> {
         if self.is_volatile() {
             return Vec::new();

@@ -1,7 +1,7 @@
 //! The order of a subquery's rows, made explicit for aggregates that depend on it, such as `string_agg`.
 //!
-//! The optimizer may turn a condition above the subquery into a join, which keeps no order. The aggregate therefore sorts
-//! its input again, by the keys found here.
+//! The optimizer may turn a condition above the subquery into a join, which keeps no order. The aggregate therefore
+//! sorts its input again, by the keys found here.
 
 use super::expression::Expr;
 use super::relational::Node;

@@ -603,8 +603,8 @@ impl Binder<'_> {
         checks.extend(self.view_checks(&table)?);
         let has_calls = !self.routines.is_empty();
         let of_rows = |expr: &Expr| expr.is_relational() || (has_calls && expr.calls_routine());
-        // With a VOLATILE routine, all rows are locked and spooled first, as for a BEFORE trigger. That needs no mark, so
-        // the writes can be staged. A lazy subquery would see them.
+        // With a VOLATILE routine, all rows are locked and spooled first, as for a BEFORE trigger. That needs no mark,
+        // so the writes can be staged. A lazy subquery would see them.
         let assigned = || new_row.iter().flatten();
         let is_spooled = has_calls
             && assigned().any(Expr::has_effects)

@@ -1,7 +1,7 @@
 //! INTERSECT and EXCEPT: counts the rows of the right side, and matches those of the left side against the counts.
 //!
-//! Once the table of counts is full, rows that are not in it go to hash partitions, each of which is then processed like
-//! the whole input. Equal rows therefore all meet in one table, those of the right side first.
+//! Once the table of counts is full, rows that are not in it go to hash partitions, each of which is then processed
+//! like the whole input. Equal rows therefore all meet in one table, those of the right side first.
 
 use std::collections::HashMap;
 

@@ -180,6 +180,7 @@ enum Source {
 struct Merge {
     keys: Vec<SortKey>,
     /// The runs that have rows left, ordered by their first rows. The least is last.
+    #[expect(clippy::vec_box, reason = "an input moves for each row, and is large")]
     inputs: Vec<Box<Input>>,
 }
 

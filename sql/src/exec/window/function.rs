@@ -14,8 +14,8 @@ use crate::value::Value;
 pub(super) struct CallState {
     frames: FrameCursor,
     aggregate: Option<FrameAggregate>,
-    /// For `ntile`: the first row whose argument is not NULL, and that argument. It holds for the rest of the partition,
-    /// and counting starts there.
+    /// For `ntile`: the first row whose argument is not NULL, and that argument. It holds for the rest of the
+    /// partition, and counting starts there.
     buckets: Option<(usize, usize)>,
 }
 

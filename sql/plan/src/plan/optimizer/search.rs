@@ -325,7 +325,8 @@ impl Optimizer<'_, '_> {
 
     fn plan_map(&mut self, input: &Rel, values: &[(Id, Expr)], need: &Need<'_>) -> Planned {
         let has_effects = values.iter().any(|(_, it)| self.has_effects(it) || (it.is_volatile() && it.must_await()));
-        // Routines and volatile functions may observe each other, as `currval` does `nextval`, so they keep their order.
+        // Routines and volatile functions may observe each other, as `currval` does `nextval`, so they keep their
+        // order.
         let is_ordered = |value: &Expr| has_effects && self.is_volatile(value);
         let is_needed =
             |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile() || is_ordered(value);

@@ -1,8 +1,8 @@
 //! A hash join whose inner side does not fit in memory: a Grace hash join.
 //!
 //! Both sides are partitioned by their keys, and each pair of partitions is joined by itself. If an inner partition is
-//! still too large, the pair is split again, or the partition is joined a chunk at a time with all its outer rows. Chunks
-//! are the only way for one frequent key, and for a join without keys.
+//! still too large, the pair is split again, or the partition is joined a chunk at a time with all its outer rows.
+//! Chunks are the only way for one frequent key, and for a join without keys.
 //!
 //! A join that may not be read to its end takes the outer rows in *rounds* of growing size. If the plan relies on their
 //! order, they are numbered, and the results of each round are sorted by that number.
