@@ -5,6 +5,7 @@
 //! be held (sorting, grouping, DISTINCT) counts against `work_memory`; beyond it the engine takes over, and without one it fails with 53200.
 
 mod aggregate;
+mod children;
 mod collected;
 pub mod context;
 pub mod copy;

@@ -27,9 +27,9 @@ use crate::board::{Board, locked as lock};
 use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::storage::{
-    Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, Moment, Past, Placement, RangeRows, RangeScan,
-    ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceBlocks, StatementOptions, StoredRow,
-    Transaction, TransactionOptions, WriteMark,
+    Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, LockStrength, Moment, Past, Placement, RangeRows,
+    RangeScan, ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceBlocks, StatementOptions,
+    StoredRow, Transaction, TransactionOptions, WriteMark,
 };
 use crate::value::timestamp_from_system;
 pub use ddl::DdlFault;
@@ -483,7 +483,7 @@ impl Transaction for MemoryTransaction {
 
     async fn lock_range(&mut self, _: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         let if_locked = if wait { IfLocked::Wait } else { IfLocked::Fail };
-        self.lock(range, RowLock { shared: true, if_locked }).await.map(drop)
+        self.lock(range, RowLock { if_locked, ..RowLock::of_rows(LockStrength::Share) }).await.map(drop)
     }
 
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
@@ -573,7 +573,9 @@ impl Transaction for MemoryTransaction {
             self.reads.replica_sets.insert(set as u32 + 1);
             let is_there = match mode {
                 ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
-                ReadMode::Claim if self.view.is_some() => self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?,
+                ReadMode::Claim | ReadMode::Vacate if self.view.is_some() => {
+                    self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?
+                }
                 _ => true,
             };
             if !is_there {

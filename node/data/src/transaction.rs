@@ -1,5 +1,6 @@
 //! A SQL session's transaction over the replica sets. This file validates catalog rows; `ddl` changes them, `routing`
-//! and `keys` place reads and writes, `scan` reads pages, and `isolation` implements the weaker isolation levels.
+//! and `keys` place reads and writes, `scan` reads pages, `foreign_keys` locks parents, and `isolation` implements the
+//! weaker isolation levels.
 //!
 //! A statement is planned with a cached catalog. The catalog row of each table that it uses is read at the
 //! transaction's snapshot in one participating set, compared with the cached row, and validated at commit like any
@@ -10,6 +11,7 @@
 mod backfill;
 mod bulk_writes;
 mod ddl;
+mod foreign_keys;
 mod id_set;
 mod isolation;
 mod keys;
@@ -25,11 +27,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_levels::Feature;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage::{
-    DetachedView, Durability, Extents, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode,
-    Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
+    DetachedView, Durability, Extents, Isolation, LockStrength, Placement, RangeRows, RangeScan, ReadCounters,
+    ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
 };
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -87,6 +90,12 @@ pub struct SessionTransaction {
     repeats: bool,
     /// See [`coordinator::Options::queues`].
     queues: bool,
+    /// All leaders know the four row lock modes.
+    has_lock_modes: bool,
+    /// See [`StatementOptions::strict_locks`].
+    strict_locks: bool,
+    /// The sets in which FOR UPDATE has locked rows against new children.
+    explicitly_locked: Vec<SetId>,
     /// The running statement is the whole transaction, and is not a retry.
     is_first_attempt: bool,
     /// How its first read by key may bypass the leader.
@@ -131,6 +140,7 @@ impl SessionTransaction {
     ) -> Self {
         let age = txn.age();
         let known = database.known();
+        let has_lock_modes = queues && database.feature_level() >= Feature::RowLockModes.level();
         Self {
             database,
             access,
@@ -154,6 +164,9 @@ impl SessionTransaction {
             cut: CutAt::None,
             repeats,
             queues,
+            has_lock_modes,
+            strict_locks: false,
+            explicitly_locked: Vec::new(),
             is_first_attempt: false,
             shortcut: None,
             optimistic: None,
@@ -352,7 +365,7 @@ impl Transaction for SessionTransaction {
             self.database.optimism.note_conflict();
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
-        self.has_lock_timeout = options.lock_timeout.is_some();
+        (self.has_lock_timeout, self.strict_locks) = (options.lock_timeout.is_some(), options.strict_locks);
         self.set_lock_timeout(options.lock_timeout);
     }
 
@@ -571,11 +584,39 @@ impl Transaction for SessionTransaction {
 
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
         self.txn.read_as_of(None);
-        if keys.is_empty() { self.lock_ahead(next).await } else { self.lock_two_steps(keys, next).await }
+        self.lock_two_steps(keys, next).await
     }
 
-    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
-        self.lock_scanned_keys(keys).await
+    async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<(), Error> {
+        self.txn.read_as_of(None);
+        self.lock_pipelined(keys, strength).await
+    }
+
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
+        self.lock_scanned_keys(keys, strength).await
+    }
+
+    async fn hold_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.txn.read_as_of(None);
+        self.check_parents(rows, entries).await
+    }
+
+    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        self.txn.read_as_of(None);
+        self.guard(entries).await
+    }
+
+    fn rely_on_explicit_locks(&mut self) {
+        self.explicitly_locked.iter().for_each(|set| self.txn.rely_on_removal_locks(*set));
+    }
+
+    async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        self.txn.read_as_of(None);
+        self.probe_keys(keys).await
     }
 
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
@@ -697,6 +738,14 @@ impl Transaction for SessionTransaction {
         };
         // The client has the id, and may ask for its status.
         if self.recorded { self.record().await } else { Ok(()) }
+    }
+
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        if self.weak.is_none() || !self.has_lock_modes {
+            return Ok(false);
+        }
+        self.weak.iter_mut().for_each(|weak| weak.locked_ahead = 0);
+        self.txn.unlock_since_savepoint().await.map(|()| true).map_err(self.fail())
     }
 
     fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {

@@ -76,6 +76,7 @@ fn definition(NewDatabase { info, owner, template, isolation }: NewDatabase) -> 
         connection_limit: info.connection_limit,
         is_template: info.is_template,
         refuses_connections: !info.allows_connections,
+        ..recorded::Options::default()
     };
     let isolation = match isolation {
         storage::Isolation::ReadCommitted => Some(Isolation::ReadCommitted),

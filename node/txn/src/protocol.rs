@@ -19,7 +19,9 @@ use serde::{Deserialize, Serialize};
 
 pub use backfill::Backfill;
 pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, Hold, Selection, Standing};
-pub use locks::{LockMode, LockRequest, LockScanned, LockedRow, Waiting};
+pub use locks::{
+    LockClaims, LockMode, LockOptions, LockRelease, LockRequest, LockScanned, LockedKeys, LockedRow, Tenure, Waiting,
+};
 pub use search::{Recheck, Search};
 
 use crate::clock::Timestamp;
@@ -146,6 +148,16 @@ impl Span {
     /// The span from the first to the last of these ascending keys; `None` if there are none.
     pub fn covering(keys: &[Bytes]) -> Option<Self> {
         Some(Span::range(keys.first()?.clone(), crate::apply::next_key(keys.last()?)))
+    }
+
+    /// A span without keys, by which a prepare record remembers a lock in [`LockMode::KeyShare`] for later leaders.
+    pub(crate) fn key_share(key: Bytes) -> Self {
+        Span { start: key, end: Some(Bytes::new()) }
+    }
+
+    /// Whether it was made by [`Span::key_share`].
+    pub(crate) fn is_key_share(&self) -> bool {
+        self.end.as_ref().is_some_and(Bytes::is_empty)
     }
 
     /// Whether the span holds this key.
@@ -453,6 +465,15 @@ pub enum Operation {
     Backfill(Box<Backfill>),
     /// From feature level 3 on. Any time; answered by [`Reply::Unchanged`].
     LockScanned(Box<LockScanned>),
+    /// [`Operation::LockScanned`] in [`LockMode::Removal`]. From feature level 4 on.
+    LockScannedForRemoval(Box<LockScanned>),
+    /// [`Operation::LockRows`] with options. From feature level 4 on. Any time; answered by [`Reply::LockedKeys`].
+    LockKeys(Box<(LockRequest, LockOptions)>),
+    /// Releases some locks of a transaction that goes on. From feature level 4 on. Any time; answered by
+    /// [`Reply::Done`].
+    ReleaseLocks(TxnId, Box<LockRelease>),
+    /// An [`Operation::Commit`] or [`Operation::Prepare`] that relies on locks. From feature level 4 on.
+    Claiming(Box<(LockClaims, Operation)>),
 }
 
 impl Operation {
@@ -464,6 +485,12 @@ impl Operation {
                 | Operation::Read { proof: true, .. }
                 | Operation::Validate { proof: true, .. }
         ) || matches!(self, Operation::Recheck(asked) if asked.proof)
+            || matches!(self, Operation::LockKeys(asked) if asked.1.may_need_proof(asked.0.mode))
+    }
+
+    /// The commit or prepare within an [`Operation::Claiming`], and any other operation itself.
+    pub fn without_claims(&self) -> &Operation {
+        if let Operation::Claiming(claiming) = self { &claiming.1 } else { self }
     }
 }
 
@@ -682,6 +709,8 @@ pub enum Reply {
     },
     /// To [`Operation::LockScanned`]: whether all keys are locked, and none of their rows has changed.
     Unchanged(bool),
+    /// To [`Operation::LockKeys`].
+    LockedKeys(Box<LockedKeys>),
 }
 
 /// Why there is no [`Reply`].

@@ -91,6 +91,7 @@ struct Values {
     read_only_default: bool,
     read_only: Option<bool>,
     partial_results: bool,
+    strict_locks: bool,
     create_epoch_at_commit: bool,
     durable_commit: bool,
     /// `session_authorization`, once it has been set.
@@ -167,6 +168,11 @@ impl View {
             _ => 4,
         };
         ["DEBUG", "LOG", "NOTICE", "WARNING"].iter().position(|it| *it == severity).is_none_or(|rank| rank >= least)
+    }
+
+    /// Whether `quorate.row_locks` is `strict`.
+    pub fn strict_locks(&self) -> bool {
+        self.0.strict_locks
     }
 
     /// `partial_results`.
@@ -664,6 +670,7 @@ impl Values {
             "transaction_read_only" => self.read_only = Some(text == "on"),
             "create_epoch_at_commit" => self.create_epoch_at_commit = text == "on",
             "durable_commit" => self.durable_commit = text == "on",
+            "quorate.row_locks" => self.strict_locks = text == "strict",
             "partial_results" => self.partial_results = text == "on",
             "session_authorization" => {
                 self.authorization = Some(text.to_owned()).filter(|user| !user.is_empty());

@@ -27,7 +27,7 @@ pub use blocks::Block;
 pub use blocks::SequenceBlocks;
 pub use extents::{Extent, Extents};
 pub use gateways::Gateways;
-pub use isolation::{DetachedView, IfLocked, ReadMode, RowLock, StatementOptions};
+pub use isolation::{DetachedView, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions};
 pub use marks::WriteMark;
 pub use pages::Pages;
 pub use past::{Durability, Epoch, Moment, Past};
@@ -292,17 +292,46 @@ pub trait Transaction: Send {
         let _ = timeout;
     }
     /// Locks `keys` exclusively. The caller will lock `next` right afterwards, so they may be locked in the same round
-    /// trip, but are never held during a wait for `keys`. Without `keys`, `next` holds the rows of pipelined
-    /// statements, one each, and its leading free rows may be locked.
+    /// trip, but are never held during a wait for `keys`.
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
         let _ = next;
         self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
     }
-    /// Locks rows exclusively that the client's last scan has just returned, in that order, without waiting. Returns
+    /// May lock the leading free ones of these rows, which belong to pipelined statements, one each.
+    async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<(), Error> {
+        let _ = (keys, strength);
+        Ok(())
+    }
+    /// Locks rows for a change that the client's last scan has just returned, in that order, without waiting. Returns
     /// the number of leading rows that are locked and unchanged. The caller must lock the others with [`Self::get`].
-    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
-        let _ = keys;
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
+        let _ = (keys, strength);
         Ok(0)
+    }
+    /// For a foreign key check: holds parent `rows` as FOR KEY SHARE does, and then reads `entries` as
+    /// [`ReadMode::Snapshot`]. Each entry has the placement of the row at its position. Without entries, it fails with
+    /// 40001 if the rows have changed together with something that was read before.
+    async fn hold_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let _ = rows;
+        self.get(entries, ReadMode::Snapshot).await
+    }
+    /// At READ COMMITTED, keeps transactions that have read these removed index entries from committing until this one
+    /// ends. A view that begins afterwards shows all children that will ever rely on them. Returns whether it did.
+    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        let _ = entries;
+        Ok(false)
+    }
+    /// Below SERIALIZABLE, makes the commit fail if a FOR UPDATE lock taken so far has been lost with its leader.
+    fn rely_on_explicit_locks(&mut self) {}
+    /// At READ COMMITTED, waits for those who may be deleting these keys, and reads the newest values without locking
+    /// or validating them. `None` if the transaction cannot.
+    async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        let _ = keys;
+        Ok(None)
     }
     /// Locks all rows of a range, there or not, against writers. 55P03 if they are not free and it may not `wait`.
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
@@ -421,12 +450,17 @@ pub trait Transaction: Send {
     fn savepoint(&mut self, number: u64);
     /// Forgets a savepoint and those after it.
     fn release(&mut self, savepoint: u64);
-    /// Takes back what was written since a savepoint, changes of the catalog included; the savepoint stays, those after it are forgotten. What
-    /// was read stays to be validated, and locks stay held.
+    /// Takes back what was written since a savepoint, changes of the catalog included; the savepoint stays, those after
+    /// it are forgotten. Locks stay held. At SERIALIZABLE, what was read stays to be validated.
     ///
     /// # Errors
     /// 54000 if too much was written since, with nothing done; 40001 if the transaction can only be rolled back.
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error>;
+    /// Directly after [`Self::rollback_to`], below SERIALIZABLE: releases the row locks that were first taken since
+    /// that savepoint, if it can. Returns whether it does so.
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        Ok(false)
+    }
     /// Marks the present state of the own writes under these storage ids. Marks nest, and outlast savepoints that are
     /// made later. A rollback to an earlier savepoint makes a mark unusable; it must still be dropped.
     fn mark(&mut self, storage_ids: &[u32]) -> WriteMark;

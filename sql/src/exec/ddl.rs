@@ -55,6 +55,9 @@ pub(crate) async fn run(
     transaction: &mut dyn Transaction,
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Build>, Error> {
+    if context.remembered.has_deferred_work() {
+        Box::pin(super::deferred::narrow_doubts(context, transaction)).await?;
+    }
     // Whether a table exists is no matter for a catalog that may be outdated.
     let is_read_only = context.read_only;
     let catalog =

@@ -15,6 +15,9 @@ use crate::parse::TableName;
 use crate::parse::ddl::Timing;
 use crate::storage::Transaction;
 
+/// Once a transaction keeps so many values, each statement checks its own and keeps only those without a parent.
+const UNCHECKED_MAX: usize = 65_536;
+
 /// What SET CONSTRAINTS has said; `true` is DEFERRED.
 #[derive(Clone, Debug, Default)]
 struct Modes {
@@ -59,6 +62,11 @@ impl Deferred {
     pub(super) fn defers(&self, doubt: &Doubt, catalog: &Catalog) -> bool {
         let timing = doubt.constraint(catalog).map(|(_, constraint)| constraint.timing()).unwrap_or_default();
         self.modes.defers(doubt.constraint, timing)
+    }
+
+    /// Whether a doubt may wait, and can be kept whole.
+    pub(super) fn has_room_for_unchecked(&self, doubt: &Doubt, catalog: &Catalog) -> bool {
+        self.defers(doubt, catalog) && self.kept + doubt.values.len() <= UNCHECKED_MAX
     }
 
     pub(super) fn defers_trigger(&self, trigger: &Trigger) -> bool {
@@ -174,6 +182,29 @@ pub(crate) async fn set_constraints(
         context.deferred().modes.by_id.extend(ids.map(|id| (id, deferred)));
     }
     clear_doubts(false, context, transaction).await
+}
+
+/// Checks the pending values of children, and keeps those without a parent. DDL may change what they refer to.
+pub(super) async fn narrow_doubts(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let open: Vec<(usize, Doubt)> =
+        context.deferred().open_doubts().filter(|(_, it)| !it.of_parent).map(|(at, it)| (at, it.clone())).collect();
+    let (mut places, mut joined) = (Vec::new(), BTreeMap::<u32, Doubt>::new());
+    for (at, mut doubt) in open {
+        places.push(at);
+        let values = std::mem::take(&mut doubt.values);
+        joined.entry(doubt.constraint).or_insert(doubt).values.extend(values);
+    }
+    let (before, mut left) = (joined.values().map(|doubt| doubt.values.len()).sum::<usize>(), Vec::new());
+    for mut doubt in joined.into_values() {
+        doubt.narrow(context, transaction).await?;
+        left.extend((!doubt.values.is_empty()).then_some(doubt));
+    }
+    if left.iter().map(|doubt| doubt.values.len()).sum::<usize>() == before {
+        return Ok(());
+    }
+    let mut deferred = context.deferred();
+    deferred.clear(places);
+    left.into_iter().try_for_each(|doubt| deferred.keep(doubt))
 }
 
 /// Fires `all` pending triggers or those that may not wait, including the ones that they queue in turn.

@@ -1,36 +1,35 @@
 //! Constraints that are about several rows: foreign keys, and unique ones that are DEFERRABLE.
 //!
-//! While a statement writes, it notes its [`Obligations`]; at its end it carries out the [actions](super::referential_actions) and looks whether all is well. Nothing is locked for
-//! that: what was read is validated with the transaction. A child reads its parent's entry in a unique index, which only deleting the parent or
-//! changing its key writes; a parent reads the range where children would be.
+//! While a statement writes, it notes its [`Obligations`]; at its end it carries out the
+//! [actions](super::referential_actions) and looks whether all is well. A child holds its parent's row against removal,
+//! and reads the parent's entry in a unique index, which only deleting the parent or changing its key writes. That read
+//! is validated with the transaction. A parent looks for its [`super::children`].
 //!
 //! What is not well and may wait becomes a [`Doubt`] of the transaction. A doubt names values, not rows, so it stays right whatever is done next.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use quorate_levels::Feature;
 
 use super::StatementContext;
-use super::index_reader::{Entries, rows_named};
+use super::children::{Purpose, children};
+use super::index_reader::rows_named;
 use super::is_identical;
 use super::referential_actions::{Actions, Circles, Firing, Step};
-use super::source::{Found, KEYS_AT_ONCE, fetch};
+use super::source::KEYS_AT_ONCE;
 use super::triggers::is_replica;
 use crate::catalog::definition::column_list;
 use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
-use crate::key;
 use crate::parse::ddl::Action;
 use crate::plan::access::Access;
 use crate::plan::index_path::Span;
-use crate::storage::{Isolation, Placement, ReadMode, Scan, Transaction};
+use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
 /// Most keys that a statement or a transaction keeps to look at later; about 100 bytes each.
 const KEPT_MAX: usize = 5_000_000;
-/// The children of more parents are found by one scan, not by a range for each.
-const RANGES_MAX: usize = 20_000;
 
 pub(super) fn admit_kept(keys: usize) -> Result<(), Error> {
     if keys <= KEPT_MAX {
@@ -65,8 +64,9 @@ pub(super) struct Obligations {
 }
 
 impl Obligations {
-    /// Notes what a change of a whole row means for foreign keys.
-    pub(super) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<(), Error> {
+    /// Notes what a change of a whole row means for foreign keys. Returns whether a referenced key has gone.
+    pub(super) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
+        let mut has_gone = false;
         let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.pick(columns, row)));
         for key in &table.foreign_keys {
             if let [old, Some(new)] = both(&key.columns)
@@ -86,9 +86,10 @@ impl Obligations {
                 let gone = self.gone.entry((reference.foreign_key, reference.child)).or_default();
                 gone.push((old, new));
                 admit_kept(gone.len())?;
+                has_gone = true;
             }
         }
-        Ok(())
+        Ok(has_gone)
     }
 
     pub(super) fn note_values(&mut self, constraint: u32, values: Row) {
@@ -181,6 +182,10 @@ impl Obligations {
             acted |= !changed.is_empty();
         }
         for mut doubt in doubts {
+            if doubt.is_checked_late(context) {
+                context.deferred().keep(doubt)?;
+                continue;
+            }
             doubt.narrow(context, transaction).await?;
             if doubt.values.is_empty() {
                 continue;
@@ -202,6 +207,16 @@ impl Doubt {
         Some((table, table.constraints().find(|constraint| constraint.id() == self.constraint)?))
     }
 
+    /// Whether it is a child's deferred check that need not be tried now. As in PostgreSQL, the parent is then locked
+    /// only when the constraint is due.
+    fn is_checked_late(&self, context: &StatementContext) -> bool {
+        !self.of_parent
+            && context.settings.isolation() != Isolation::Serializable
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+            && matches!(self.constraint(&context.catalog), Some((_, Constraint::Foreign(_))))
+            && context.deferred().has_room_for_unchecked(self, &context.catalog)
+    }
+
     /// Keeps the values that no parent has, or that several rows have.
     pub(super) async fn narrow(
         &mut self,
@@ -211,7 +226,10 @@ impl Doubt {
         let values = std::mem::take(&mut self.values);
         self.values = match self.constraint(&context.catalog) {
             Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
-            Some(_) => without_parent(context.catalog.link(self.table, self.constraint)?, values, transaction).await?,
+            Some(_) => {
+                let link = context.catalog.link(self.table, self.constraint)?;
+                find_parents(link, values, !self.of_parent, transaction).await?
+            }
             None => Vec::new(),
         };
         Ok(())
@@ -268,7 +286,7 @@ pub(super) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) ->
 }
 
 /// The `values` of `columns` for as many of an index's first parts as there are among them.
-fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
+pub(super) fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
     index
         .keys
         .iter()
@@ -276,24 +294,48 @@ fn first_parts(index: &Index, columns: &[usize], values: &[Value]) -> Row {
         .collect()
 }
 
-/// Those that no parent has, each once.
+/// The keys of the entries that parents with these values have in the referenced index.
+pub(super) fn parent_entries(link: Link<'_>, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
+    keys_in(link, link.index, values)
+}
+
+fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
+    let span = |values: &Row| Span::of(link.parent, index, &first_parts(index, &link.key.referenced, values));
+    values.iter().map(|values| span(values).map(|span| (span.placement, span.range.start))).collect()
+}
+
+/// Those that no parent has, each once. Nothing is locked.
 pub(super) async fn without_parent(
     link: Link<'_>,
+    all: Vec<Row>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    find_parents(link, all, false, transaction).await
+}
+
+/// As [`without_parent`]. If it `holds` the parents, it waits for those who are removing them.
+async fn find_parents(
+    link: Link<'_>,
     mut all: Vec<Row>,
+    holds: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
     transaction.uses_table(link.parent);
     let mut seen = HashSet::new();
     all.retain(|values| seen.insert(values.clone()));
-    let mut missing = Vec::new();
+    let (mut missing, of_rows) = (Vec::new(), link.parent.row_index().filter(|_| link.index.role == Role::Anchor));
     for chunk in all.chunks(KEYS_AT_ONCE) {
-        let entry =
-            |values: &Row| Span::of(link.parent, link.index, &first_parts(link.index, &link.key.referenced, values));
-        let keys = chunk
-            .iter()
-            .map(|values| entry(values).map(|span| (span.placement, span.range.start)))
-            .collect::<Result<Vec<_>, _>>()?;
-        let found = transaction.get(&keys, ReadMode::Snapshot).await?;
+        let keys = parent_entries(link, chunk)?;
+        let found = match of_rows.as_ref().filter(|_| holds) {
+            Some(of_rows) => transaction.hold_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
+            None => transaction.get(&keys, ReadMode::Snapshot).await?,
+        };
+        // Only the entries say where these rows are.
+        if holds && of_rows.is_none() {
+            let entries = keys.into_iter().zip(&found);
+            let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));
+            transaction.hold_parents(&rows_named(link.parent, link.index, &Vec::from_iter(entries))?, &[]).await?;
+        }
         missing.extend(chunk.iter().zip(found).filter(|(_, entry)| entry.is_none()).map(|(values, _)| values.clone()));
     }
     Ok(missing)
@@ -304,62 +346,6 @@ pub(super) fn whole_rows(table: &Table, context: &StatementContext) -> Result<Ac
     Ok(Access::whole_rows(shared.clone()))
 }
 
-/// The keys of the rows that refer to any of `parents`, each with the place of that one. It stops when it has `enough`; `None`: all are about to change.
-pub(super) async fn children(
-    link: Link<'_>,
-    parents: &[Row],
-    enough: Option<usize>,
-    context: &StatementContext,
-    transaction: &mut dyn Transaction,
-) -> Result<Vec<(Bytes, usize)>, Error> {
-    let (table, columns) = (link.child, &link.key.columns);
-    transaction.uses_table(table);
-    let access = whole_rows(table, context)?.wanting(columns.iter().map(|id| table.position(*id)).collect());
-    // Compared as keys, in which the types of both sides are alike.
-    let wanted: HashMap<Bytes, usize> = parents
-        .iter()
-        .zip(0..)
-        .map(|(values, at)| Ok((key::encode_key(0, values)?, at)))
-        .collect::<Result<_, Error>>()?;
-    let of_rows = table.row_index();
-    let complete =
-        table.indexes.iter().filter(|index| !index.building && index.predicate.is_none() && index.role != Role::Anchor);
-    let complete = complete.filter(|index| !index.is_inverted());
-    let parts = |index: &&Index| first_parts(index, columns, &parents[0]).len();
-    let index =
-        complete.chain(&of_rows).max_by_key(parts).filter(|index| parts(index) > 0 && parents.len() <= RANGES_MAX);
-    // Short scans ask all replica sets at once, and for many parents together.
-    let scan = Scan { short: index.is_some(), ..Scan::of_all(table, table.storage_id) };
-    let mut spans = match index {
-        Some(index) => parents
-            .iter()
-            .map(|values| Span::of(table, index, &first_parts(index, columns, values)))
-            .collect::<Result<_, _>>()?,
-        None => vec![Span { placement: scan.placement, range: scan.range.clone(), single: false }],
-    };
-    Span::put_in_order(&mut spans);
-    let (mut entries, mut found) = (Entries::new(spans, scan), Vec::new());
-    // A child that is read and then waited for would end the transaction by having changed.
-    let is_exact = index.is_some_and(|index| parts(&index) == columns.len());
-    let locks = enough.is_none() && (is_exact || context.settings.isolation() != Isolation::Serializable);
-    let mode = if locks { ReadMode::EXCLUSIVE } else { ReadMode::Snapshot };
-    while enough.is_none_or(|enough| found.len() < enough)
-        && let Some(page) = entries.next(&mut super::Reader::Direct(transaction)).await?
-    {
-        let rows = match index.filter(|index| !index.is_of_rows()) {
-            Some(index) => fetch(&access, &rows_named(table, index, &page)?, mode, transaction).await?,
-            None => page.into_iter().map(|stored| Found::new(&access, stored)).collect::<Result<_, _>>()?,
-        };
-        for child in rows {
-            found.extend(
-                wanted.get(&key::encode_key(0, &child.row)?).map(|at| (Bytes::copy_from_slice(&child.key), *at)),
-            );
-        }
-        admit_kept(found.len())?;
-    }
-    Ok(found)
-}
-
 async fn refuse_children(
     link: Link<'_>,
     parents: &[Row],
@@ -367,7 +353,8 @@ async fn refuse_children(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    match children(link, parents, Some(1), context, transaction).await?.first() {
+    let purpose = Purpose::Refuse { enough: 1, of_parent: blames_parent };
+    match children(link, parents, purpose, context, transaction).await?.first() {
         Some((_, at)) if blames_parent => Err(still_referenced(link, &parents[*at])),
         Some((_, at)) => Err(orphan(link, &parents[*at])),
         None => Ok(()),

@@ -14,7 +14,7 @@ use crate::plan::access::Access;
 use crate::plan::locking::LockedRows;
 use crate::plan::names::find_table;
 use crate::storage::system_rows::SystemRow;
-use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, Transaction};
+use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// The key of a whole `row`. If the table has no primary key, the query has returned it as `row_key`.
@@ -152,7 +152,8 @@ async fn lock_table(
         keys.push((Placement::Slot(0), [&rows[..], &rand::random::<u128>().to_be_bytes()].concat().into()));
     }
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
-    transaction.get(&keys, ReadMode::Lock(RowLock { shared, if_locked })).await?;
+    let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
+    transaction.get(&keys, ReadMode::Lock(RowLock { strength, if_locked, ..RowLock::EXCLUSIVE })).await?;
     if mode >= TableLock::Share {
         transaction.lock_range(Placement::AllSlots, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
     }

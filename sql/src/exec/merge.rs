@@ -87,7 +87,8 @@ async fn apply(
         let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
         let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
         let storage = &mut Reader::Direct(transaction);
-        if lock_seen(&plan.access, RowLock::EXCLUSIVE, &keys, &seen, run, storage).await?.contains(&false) {
+        let lock = RowLock::for_change(rows.iter().any(|row| action_of(row) == RowAction::Delete));
+        if lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?.contains(&false) {
             return Err(Error::retry("could not serialize access due to concurrent delete"));
         }
     }

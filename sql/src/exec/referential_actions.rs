@@ -10,8 +10,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
+use super::children::{Purpose, children};
 use super::evaluate::StoredEvaluator;
-use super::integrity::{Gone, Obligations, admit_kept, children, still_referenced, whole_rows};
+use super::integrity::{Gone, Obligations, admit_kept, still_referenced, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
 use super::triggers::{TriggerQueue, Triggers, already_modified};
@@ -22,7 +23,7 @@ use crate::error::{Error, SqlState};
 use crate::key::encode_key;
 use crate::parse::ddl::{Action, TriggerEvent};
 use crate::plan::expression::Expr;
-use crate::storage::{Placement, ReadMode, Transaction, WriteMark};
+use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
 use crate::value::{Row, Value};
 
 /// Cascades of fewer rounds are not looked at for circles, which would take memory for every key.
@@ -129,7 +130,11 @@ impl<'c> Actions<'c> {
     ) -> Result<(), Error> {
         // Earlier steps may take so many out of its way.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
-        let found = children(step.link, &step.old, enough, context, transaction).await?;
+        let purpose = match enough {
+            Some(enough) => Purpose::Refuse { enough, of_parent: true },
+            None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
+        };
+        let found = children(step.link, &step.old, purpose, context, transaction).await?;
         // Statement triggers fire even without children.
         if found.is_empty() && step.link.child.triggers.is_empty() {
             return Ok(());
@@ -179,13 +184,15 @@ impl<'c> Actions<'c> {
         let may_be_stale = changes.triggers.is_some() || firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused());
         children.sort_by(|a, b| a.key.cmp(&b.key));
         let rows: Vec<&[Child]> = children.chunk_by(|a, b| a.key == b.key).collect();
+        let deletes = |child: &Child| self.steps[child.step].event() == Some(TriggerEvent::Delete);
         for chunk in rows.chunks(KEYS_AT_ONCE) {
             let keys = chunk
                 .iter()
                 .map(|row| Ok((Placement::of_key(table, &row[0].key)?, row[0].key.clone())))
                 .collect::<Result<Vec<_>, Error>>()?;
             transaction.read_as_of(None);
-            let locked = fetch(&access, &keys, ReadMode::EXCLUSIVE, transaction).await?;
+            let lock = RowLock::for_change(chunk.iter().any(|row| row.iter().any(deletes)));
+            let locked = fetch(&access, &keys, ReadMode::Lock(lock), transaction).await?;
             if locked.len() != chunk.len() && !may_be_stale {
                 return Err(Error::retry("could not serialize access due to concurrent delete"));
             }

@@ -12,6 +12,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 
 use super::StatementContext;
 use super::evaluate::StoredEvaluator;
@@ -26,7 +27,7 @@ use crate::parse::ddl::Timing;
 use crate::plan::expression::{Expr, Scope};
 use crate::plan::target::{BoundIndex, Record, Target, Twins};
 use crate::statistics::TableUse;
-use crate::storage::{Isolation, Placement, ReadMode, Transaction};
+use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// Rows that are looked up and written in one go.
@@ -112,6 +113,8 @@ pub(super) struct RowWriter {
     rekeyed: Held,
     /// Below serializable, the first exclusive entries that were removed. They are locked, so that whoever wants them waits instead of spoiling the commit.
     vacated: Vec<(Placement, Bytes)>,
+    /// Updated rows whose primary key or referenced key has changed. They need a stronger lock than the UPDATE took.
+    with_new_keys: Vec<(Placement, Bytes)>,
     obligations: Obligations,
     used: TableUse,
     evaluator: StoredEvaluator,
@@ -131,6 +134,7 @@ impl RowWriter {
             moved,
             rekeyed,
             vacated: Vec::new(),
+            with_new_keys: Vec::new(),
             obligations,
             used: TableUse::default(),
             evaluator: StoredEvaluator::default(),
@@ -177,7 +181,7 @@ impl RowWriter {
         if let Some(old) = old {
             context.remembered.cursor_rows.note_change(&old.key);
         }
-        self.obligations.note(table, before, new)?;
+        let loses_referenced_key = self.obligations.note(table, before, new)?;
         let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
                 let value = encode(&target, &old.key, new, context)?;
@@ -191,6 +195,15 @@ impl RowWriter {
                 new.map(|new| new_row(&target, new, context, transaction)).transpose()?,
             ),
         };
+        if let (Some(old), Some(_)) = (old, new)
+            && (loses_referenced_key || (fate == Fate::Moved && !transaction.may_skip_locks()))
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+        {
+            self.with_new_keys.push((old.placement, old.key.clone()));
+            if self.with_new_keys.len() == KEYS_AT_ONCE {
+                Box::pin(self.lock_changed_keys(transaction)).await?;
+            }
+        }
         if let (Fate::Moved, Some(old)) = (fate, old) {
             transaction.put(old.placement, old.key.clone(), None, false).await?;
         }
@@ -386,10 +399,19 @@ impl RowWriter {
         self.moved.bytes
     }
 
+    /// Waits for those who hold the rows with changed keys as FOR KEY SHARE does.
+    async fn lock_changed_keys(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let mode = ReadMode::Lock(RowLock { strength: LockStrength::Move, ..RowLock::EXCLUSIVE });
+        transaction.get(&std::mem::take(&mut self.with_new_keys), mode).await.map(drop)
+    }
+
     /// Writes what was held back, so that a routine can see it.
     pub(super) async fn write_held(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        if !self.with_new_keys.is_empty() {
+            Box::pin(self.lock_changed_keys(transaction)).await?;
+        }
         if !self.vacated.is_empty() && !transaction.is_optimistic() {
-            transaction.get(&std::mem::take(&mut self.vacated), ReadMode::Claim).await?;
+            transaction.get(&std::mem::take(&mut self.vacated), ReadMode::Vacate).await?;
         }
         for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
             if held.bytes > 0 {

@@ -2,11 +2,13 @@
 //!
 //! The keys that decide are locked, whether or not they are there, and read as they are now. So those who race for a key take turns, and each sees
 //! what the one before has left. Below serializable they are looked at first, to lock no more than PostgreSQL does, and rows before their entries.
-//! An optimistic statement needs no such care, because it waits for no lock.
+//! A statement that finds a row only after locking its entry lets the entries go before it waits for that row. An
+//! optimistic statement needs no such care, because it waits for no lock.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use quorate_levels::Feature;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::index_reader::rows_named;
@@ -14,18 +16,21 @@ use super::operator::evaluate_for_row;
 use super::parts::is_self_modified;
 use super::source::{Found, fetch};
 use super::write::Changes;
-use super::{Frame, Reader};
+use super::{Frame, Reader, StatementContext};
 use crate::catalog::Index;
 use crate::error::{Error, SqlState};
 use crate::plan::access::Access;
 use crate::plan::expression::{Expr, Scope};
 use crate::plan::target::Target;
 use crate::plan::upsert::Upsert;
-use crate::storage::{Isolation, Placement, ReadMode, StoredRow, Transaction};
+use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
 /// A key that decides, and its index.
 type Arbiter<'a> = (&'a Index, Placement, Bytes);
+
+/// How often a statement lets its locks go to take them in the right order.
+const REORDERINGS_MAX: usize = 100;
 
 pub(super) struct Upserter<'a> {
     plan: &'a Upsert,
@@ -73,10 +78,26 @@ impl<'a> Upserter<'a> {
             arbiters.push(self.arbiters(&scope, row)?);
         }
         let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
-        if is_weak && !(rows.len() == 1 && transaction.is_optimistic()) {
-            self.look_first(&mut rows, &mut arbiters, transaction).await?;
+        let is_optimistic = is_weak && rows.len() == 1 && transaction.is_optimistic();
+        let in_the_way = if is_weak && !is_optimistic {
+            self.look_first(&mut rows, &mut arbiters, transaction).await?
+        } else {
+            None
+        };
+        let keys = keys_of(&arbiters);
+        let stored = match in_the_way {
+            Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
+            None => transaction.get(&keys, ReadMode::EXCLUSIVE).await?,
+        };
+        // It has read without the lock, whose holder may be deleting the row.
+        if is_optimistic
+            && self.plan.new_row.is_none()
+            && stored.iter().any(Option::is_some)
+            && transaction.await_removals(&keys).await?.is_some_and(|newest| newest.iter().all(Option::is_none))
+        {
+            return Err(Error::retry("could not serialize access due to concurrent delete"));
         }
-        let mut stored = transaction.get(&keys_of(&arbiters), ReadMode::EXCLUSIVE).await?.into_iter();
+        let mut stored = stored.into_iter();
         // Keys that were there just now, and whose rows have been updated since.
         let mut outdated = Vec::new();
         let mut rows = rows.into_iter().zip(arbiters);
@@ -144,40 +165,88 @@ impl<'a> Upserter<'a> {
         evaluate_for_row(new_row, both, frame, storage).await.map(Some)
     }
 
-    /// Leaves out the rows for which nothing is to be done, or locks those that are in the way as an UPDATE or a DELETE of them would.
+    /// Leaves out the rows for which nothing is to be done. For DO UPDATE with an arbiter other than the primary key,
+    /// returns the rows that are in the way.
     async fn look_first(
         &self,
         rows: &mut Vec<Row>,
         arbiters: &mut Vec<Vec<Arbiter<'a>>>,
         transaction: &mut dyn Transaction,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
         let updates = self.plan.new_row.is_some();
         if updates && self.plan.arbiters.iter().all(|bound| bound.index.is_of_rows()) {
-            return Ok(());
+            return Ok(None);
         }
-        // Conflicts are with the newest rows, whatever other parts of the statement have done to them.
-        let mark = transaction.read_mark();
-        transaction.read_as_of(None);
-        let seen = transaction.get(&keys_of(arbiters), ReadMode::Client).await;
-        transaction.read_as_of(mark);
-        let mut seen = seen?.into_iter();
-        let mut in_the_way = Vec::new();
-        for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
-            let before = in_the_way.len();
-            for ((index, _, key), value) in its.iter().zip(seen.by_ref()) {
-                let entry = value.map(|value| StoredRow { key: key.clone(), value });
-                in_the_way.extend(rows_named(&self.target.table, index, entry.as_slice())?);
+        let keys = keys_of(arbiters);
+        let newest = if updates { None } else { transaction.await_removals(&keys).await? };
+        let seen = match newest {
+            Some(newest) => newest,
+            None => {
+                // Conflicts are with the newest rows, whatever other parts of the statement have done to them.
+                let mark = transaction.read_mark();
+                transaction.read_as_of(None);
+                let seen = transaction.get(&keys, ReadMode::Client).await;
+                transaction.read_as_of(mark);
+                seen?
             }
-            if updates || in_the_way.len() == before {
+        };
+        if updates {
+            return self.rows_in_the_way(arbiters, &seen).map(Some);
+        }
+        let mut seen = seen.into_iter();
+        for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
+            if seen.by_ref().take(its.len()).flatten().count() == 0 {
                 rows.push(row);
                 arbiters.push(its);
             }
         }
-        match updates {
-            true if in_the_way.is_empty() => transaction.get(&[], ReadMode::EXCLUSIVE).await.map(drop),
-            true => transaction.lock_before(&in_the_way, &keys_of(arbiters)).await,
-            false => Ok(()),
+        Ok(None)
+    }
+
+    /// The rows that the arbiters name if they have these values.
+    fn rows_in_the_way(
+        &self,
+        arbiters: &[Vec<Arbiter<'a>>],
+        values: &[Option<Bytes>],
+    ) -> Result<Vec<(Placement, Bytes)>, Error> {
+        let mut rows = Vec::new();
+        for ((index, _, key), value) in arbiters.iter().flatten().zip(values) {
+            let entry = value.clone().map(|value| StoredRow { key: key.clone(), value });
+            rows.extend(rows_named(&self.target.table, index, entry.as_slice())?);
         }
+        Ok(rows)
+    }
+
+    /// Locks the rows that are in the way as an UPDATE of them would, and then the arbiters, whose values it returns.
+    async fn lock_rows_first(
+        &self,
+        mut in_the_way: Vec<(Placement, Bytes)>,
+        arbiters: &[Vec<Arbiter<'a>>],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let (keys, savepoint) = (keys_of(arbiters), context.remembered.routines.next_savepoint());
+        let mut reorders = context.database.feature_level() >= Feature::RowLockModes.level();
+        transaction.savepoint(savepoint);
+        for attempt in 1.. {
+            match in_the_way.is_empty() {
+                true => transaction.get(&[], ReadMode::EXCLUSIVE).await.map(drop)?,
+                false => transaction.lock_before(&in_the_way, &keys).await?,
+            }
+            let stored = transaction.get(&keys, ReadMode::EXCLUSIVE).await?;
+            let locked: HashSet<Bytes> = in_the_way.into_iter().map(|(_, key)| key).collect();
+            in_the_way = self.rows_in_the_way(arbiters, &stored)?;
+            let others = Vec::from_iter(in_the_way.iter().filter(|(_, key)| !locked.contains(key)).cloned());
+            let try_lock = ReadMode::Lock(RowLock { if_locked: IfLocked::Skip, ..RowLock::EXCLUSIVE });
+            let must_wait = reorders && !others.is_empty() && transaction.get(&others, try_lock).await?.contains(&None);
+            if !must_wait {
+                transaction.release(savepoint);
+                return Ok(stored);
+            }
+            transaction.rollback_to(savepoint).await?;
+            reorders = transaction.release_row_locks().await? && attempt < REORDERINGS_MAX;
+        }
+        Err(Error::internal("an upsert has run out of attempts"))
     }
 
     async fn locked_row(

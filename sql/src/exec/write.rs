@@ -675,7 +675,8 @@ async fn change_collected(
         let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
         let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
         let storage = &mut Reader::Direct(transaction);
-        are_there.push(lock_seen(&plan.access, RowLock::EXCLUSIVE, &keys, &seen, run, storage).await?);
+        let lock = RowLock::for_change(!plan.is_update());
+        are_there.push(lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?);
     }
     for (part, is_there) in parts.into_iter().zip(are_there) {
         for (mut row, _) in part.rows()?.into_iter().zip(is_there).filter(|(_, is_there)| *is_there) {

@@ -8,7 +8,7 @@ use quorate_levels::Feature;
 use super::{MemoryTransaction, State, lock};
 use crate::catalog::Catalog;
 use crate::error::Error;
-use crate::storage::{IfLocked, RowLock, current_catalog};
+use crate::storage::{LockStrength, RowLock, current_catalog};
 
 /// A safeguard of concurrent DDL that a test leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,8 @@ impl MemoryTransaction {
         // Under the storage id 0, which no rows have.
         let key = |id: u64| Bytes::copy_from_slice(&id.to_be_bytes());
         for id in ids.into_iter().map(u64::from) {
-            self.lock(key(id)..key(id + 1), RowLock { shared, if_locked: IfLocked::Wait }).await?;
+            let strength = if shared { LockStrength::Share } else { LockStrength::Update };
+            self.lock(key(id)..key(id + 1), RowLock::of_rows(strength)).await?;
         }
         Ok(())
     }

@@ -34,12 +34,12 @@ impl Locks {
     /// Ready with whether it is locked, and not passed over.
     pub(super) fn poll(&mut self, wanted: &Wanted, context: &Context<'_>) -> Poll<Result<bool, Error>> {
         let Wanted { owner, age, range, how, .. } = wanted;
-        let sharers = self.shared.iter().filter(|(held, _)| !how.shared && held.contains(&range.start));
+        let sharers = self.shared.iter().filter(|(held, _)| !how.is_shared() && held.contains(&range.start));
         let holders = self.exclusive.range(range.clone()).map(|(_, holder)| holder).chain(sharers.map(|(_, by)| by));
         let holders: BTreeSet<u64> = holders.copied().filter(|holder| holder != owner).collect();
         let before = self.waiting.remove(owner);
         if holders.is_empty() {
-            match how.shared {
+            match how.is_shared() {
                 true => self.shared.push((range.clone(), *owner)),
                 false => drop(self.exclusive.insert(range.start.clone(), *owner)),
             }

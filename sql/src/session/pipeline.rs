@@ -22,7 +22,7 @@ use crate::plan::expression::{Expr, Scope};
 use crate::plan::target::{BoundIndex, Target};
 use crate::plan::write::{ChangePlan, InsertPlan, InsertSource};
 use crate::plan::{Body, Plan};
-use crate::storage::{Isolation, Placement, Transaction};
+use crate::storage::{Isolation, Placement, RowLock, Transaction};
 use crate::value::Value;
 
 /// A statement that the client has already sent, with its parameters.
@@ -65,6 +65,8 @@ pub(super) async fn lock_ahead(
         return Ok(());
     };
     let (mut keys, rights, path) = (vec![first], context.rights()?, context.search_path()?);
+    let is_delete = |plan: &Plan| matches!(&plan.body, Body::Change(change) if !change.is_update());
+    let mut deletes = is_delete(&run.plan);
     for (statement, parameters) in following {
         let plan = statement.compiled.as_ref().and_then(|compiled| compiled.fitting(&context.catalog, &path));
         // Errors are left for the statement itself to report.
@@ -74,11 +76,12 @@ pub(super) async fn lock_ahead(
             && let Some(key) = locked_key(&plan, &parameters, context)
         {
             keys.push(key);
+            deletes |= is_delete(&plan);
         } else {
             break;
         }
     }
-    transaction.lock_before(&[], &keys).await
+    transaction.lock_ahead(&keys, RowLock::for_change(deletes).strength).await
 }
 
 /// The only key that a statement locks, if it is known before the statement runs.

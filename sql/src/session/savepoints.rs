@@ -150,6 +150,9 @@ impl Session {
         let number = self.savepoints[at].number;
         if let Some(open) = &mut self.open {
             open.transaction.rollback_to(number).await.map_err(|error| too_much(error, name))?;
+            if !self.settings.view().strict_locks() {
+                open.transaction.release_row_locks().await?;
+            }
             self.remembered.routines.roll_back_to(number, &mut *open.transaction);
             // What is prepared next is described by the tables of now.
             open.catalog = Some(open.transaction.catalog().await?);

@@ -444,7 +444,9 @@ pub(super) async fn plan(
     let Surroundings { settings, alone, repeated, .. } = surroundings;
     let (isolation, lock_timeout) = (settings.isolation(), settings.lock_timeout());
     let (alone, repeated, locks_tables) = (*alone, *repeated, matches!(*compiled.parsed.statement, Statement::Lock(_)));
-    open.transaction.begin_statement(StatementOptions { isolation, lock_timeout, alone, repeated, locks_tables });
+    let strict_locks = settings.strict_locks();
+    let options = StatementOptions { isolation, lock_timeout, alone, repeated, locks_tables, strict_locks };
+    open.transaction.begin_statement(options);
     surroundings.remembered.routines.drop_unused_marks(&mut *open.transaction);
     open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if surroundings.read_only && !surroundings.commits {

@@ -159,7 +159,6 @@ impl Session {
     /// Whether the deferred constraints hold by now.
     async fn check_deferred(&mut self) -> Result<(), Error> {
         let surroundings = self.surroundings();
-        let fires_triggers = !self.remembered.deferred().tables_with_events().is_empty();
         let mut deadline = self.deadline();
         let Some(open) = &mut self.open else { return Ok(()) };
         open.transaction.allow_partial(false);
@@ -167,13 +166,9 @@ impl Session {
         let context = surroundings.context(&open.transaction.catalog().await?, open.began);
         let cleared = {
             let mut work = Box::pin(clear_doubts(true, &context, &mut *open.transaction));
-            if fires_triggers {
-                // A trigger may never return, and nothing of the commit has been sent yet.
-                let work = interruptible(&self.cancel, deadline.as_mut(), open.deadline.as_mut(), work.as_mut());
-                work.await.map_err(interrupted)?
-            } else {
-                work.await
-            }
+            // A trigger may never return, a check may wait for a lock, and nothing of the commit has been sent yet.
+            let work = interruptible(&self.cancel, deadline.as_mut(), open.deadline.as_mut(), work.as_mut());
+            work.await.map_err(interrupted)?
         };
         match cleared {
             Ok(()) => {

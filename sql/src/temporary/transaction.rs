@@ -16,8 +16,8 @@ use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::{
-    DetachedView, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage,
-    StatementOptions, StoredRow, Transaction, WriteMark,
+    DetachedView, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor,
+    ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
 };
 
 /// The most rows of one page of a scan.
@@ -62,6 +62,10 @@ fn temporary_storage(key: &[u8]) -> Option<u32> {
 
 fn is_temporary(key: &[u8]) -> bool {
     temporary_storage(key).is_some()
+}
+
+fn has_temporary(keys: &[(Placement, Bytes)]) -> bool {
+    keys.iter().any(|(_, key)| is_temporary(key))
 }
 
 impl TemporaryTransaction {
@@ -132,8 +136,35 @@ impl Transaction for TemporaryTransaction {
         self.inner.set_lock_timeout(timeout);
     }
 
-    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
-        if keys.iter().any(|(_, key)| is_temporary(key)) { Ok(0) } else { self.inner.lock_scanned(keys).await }
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
+        if has_temporary(keys) { Ok(0) } else { self.inner.lock_scanned(keys, strength).await }
+    }
+
+    async fn hold_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        match has_temporary(rows) {
+            true => self.get(entries, ReadMode::Snapshot).await,
+            false => self.inner.hold_parents(rows, entries).await,
+        }
+    }
+
+    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        if has_temporary(entries) { Ok(false) } else { self.inner.guard_entries(entries).await }
+    }
+
+    fn rely_on_explicit_locks(&mut self) {
+        self.inner.rely_on_explicit_locks();
+    }
+
+    async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        if has_temporary(keys) { Ok(None) } else { self.inner.await_removals(keys).await }
+    }
+
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        self.inner.release_row_locks().await
     }
 
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
@@ -248,7 +279,7 @@ impl Transaction for TemporaryTransaction {
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
-        if !keys.iter().any(|(_, key)| is_temporary(key)) {
+        if !has_temporary(keys) {
             return self.inner.get(keys, mode).await;
         }
         let stored: Vec<_> = keys.iter().filter(|(_, key)| !is_temporary(key)).cloned().collect();

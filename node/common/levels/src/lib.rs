@@ -85,6 +85,8 @@ features! {
     /// A replica set accepts writes while a minority of its disks is full.
     ToleratedFullDisks = 3,
 
+    /// The four row lock modes, guards, and the release of locks at a savepoint.
+    RowLockModes = 4,
     /// A continuous grid backup is recorded, and starts a job for each new database.
     ContinuousGridBackups = 4,
     /// A renamed database keeps its backup folder between jobs. Older binaries take a folder's name for the database's.

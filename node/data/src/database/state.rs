@@ -68,6 +68,8 @@ pub(crate) struct DatabaseState {
     pub(crate) gateways: RwLock<Vec<u32>>,
     /// The default isolation level, if the database was created with one.
     pub(crate) isolation: Option<Isolation>,
+    /// Whether sessions begin with `quorate.row_locks = postgresql`.
+    pub(crate) has_postgresql_locks: bool,
     pub(crate) blocks: storage::SequenceBlocks,
     pub(crate) threads: Semaphore,
 }
@@ -153,6 +155,7 @@ impl DatabaseState {
             board: Board::default(),
             gateways: RwLock::default(),
             isolation: directory.isolation,
+            has_postgresql_locks: directory.options.has_postgresql_locks,
             blocks: storage::SequenceBlocks::default(),
             threads: Semaphore::new(THREADS_HELD_MAX),
         };

@@ -469,6 +469,8 @@ fn is_brief(operation: &Operation) -> bool {
     };
     match operation {
         Operation::Resolve { .. } => true,
+        Operation::Claiming(claiming) => claiming.0.key_shares.len() <= BRIEF_ROWS && is_brief(&claiming.1),
+        Operation::LockKeys(request) => request.0.keys.len() <= BRIEF_ROWS,
         Operation::LockRows(request) => request.keys.len() <= BRIEF_ROWS,
         Operation::Validate { spans, .. } => are_few(spans, 0),
         Operation::Commit { reads, writes, .. } | Operation::Prepare { reads, writes, staged: 0, .. } => {

@@ -142,7 +142,8 @@ impl storage::Database for Database {
 
     fn first_settings(&self) -> Vec<(String, String)> {
         let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.words().to_owned());
-        self.inner.isolation.map(setting).into_iter().collect()
+        let strict = (!self.inner.has_postgresql_locks).then(|| ("quorate.row_locks".to_owned(), "strict".to_owned()));
+        self.inner.isolation.map(setting).into_iter().chain(strict).collect()
     }
 
     fn roles(&self) -> Arc<Roles> {

@@ -78,6 +78,7 @@ impl SessionTransaction {
         // A retried statement must not conflict again.
         let cut = if repeated || isolation == Isolation::RepeatableRead { CutAt::Any } else { CutAt::Scan };
         if is_first && isolation != Isolation::Serializable && self.queues && !self.txn.is_past() {
+            self.txn.scope_reads_to_savepoints();
             let (read_view, before) = (ReadView::new(&mut self.txn, cut), Default::default());
             self.weak = Some(Box::new(WeakIsolation {
                 isolation,
@@ -101,6 +102,10 @@ impl SessionTransaction {
             weak.read_view = ReadView::new(&mut self.txn, cut);
             self.adopt(self.database.known());
         }
+    }
+
+    pub(super) fn is_read_committed(&self) -> bool {
+        self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted)
     }
 
     /// See [`quorate_sql::storage::Transaction::renew_view`].

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use futures::future::join;
 use quorate_sql::error::Error;
-use quorate_sql::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock};
+use quorate_sql::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock};
 use quorate_txn::coordinator::{HELD_ROWS_MAX, IfHeld, Locked, Locking, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 
@@ -16,7 +16,7 @@ use crate::database::errors::lock_not_available;
 const SCANNED_ROWS_MIN: usize = 128;
 
 /// The sets to ask, each with the positions of its keys.
-type KeysBySet = Vec<(SetId, Vec<usize>)>;
+pub(super) type KeysBySet = Vec<(SetId, Vec<usize>)>;
 
 impl SessionTransaction {
     /// See [`quorate_sql::storage::Transaction::get`].
@@ -37,9 +37,12 @@ impl SessionTransaction {
         match mode {
             ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
             // The statement has removed these unique keys. A rival's lock on one would only make it retry.
-            ReadMode::Claim if self.is_retried_unseen() && self.has_deleted(keys) => return Ok(vec![None; keys.len()]),
-            ReadMode::Claim if self.weak.is_some() || (self.repeats && self.queues) => {
-                return Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false)).await;
+            ReadMode::Claim | ReadMode::Vacate if self.is_retried_unseen() && self.has_deleted(keys) => {
+                return Ok(vec![None; keys.len()]);
+            }
+            ReadMode::Claim | ReadMode::Vacate if self.weak.is_some() || (self.repeats && self.queues) => {
+                let strength = RowLock::for_change(mode == ReadMode::Vacate).strength;
+                return Box::pin(self.lock_keys(keys, RowLock { strength, ..RowLock::EXCLUSIVE }, false)).await;
             }
             _ => self.take_cut(false).await?,
         }
@@ -88,7 +91,7 @@ impl SessionTransaction {
     }
 
     /// Groups the positions of the keys by the set to ask.
-    async fn by_set(&mut self, keys: &[(Placement, Bytes)], locks: bool) -> Result<KeysBySet, Error> {
+    pub(super) async fn by_set(&mut self, keys: &[(Placement, Bytes)], locks: bool) -> Result<KeysBySet, Error> {
         let mut by_set: KeysBySet = Vec::new();
         for (at, (placement, _)) in keys.iter().enumerate() {
             // Changing a duplicated row locks it in every set.
@@ -107,6 +110,22 @@ impl SessionTransaction {
         Ok(by_set)
     }
 
+    /// The mode in which the leaders hold a row.
+    pub(super) fn lock_mode(&self, strength: LockStrength) -> LockMode {
+        match strength {
+            _ if !self.queues => LockMode::Exclusive,
+            // At SERIALIZABLE the row is validated, so an update of it had better wait.
+            LockStrength::KeyShare if self.has_lock_modes && self.weak.is_some() && !self.strict_locks => {
+                LockMode::KeyShare
+            }
+            LockStrength::KeyShare | LockStrength::Share => LockMode::Shared,
+            // Serializable children do not lock their parents, so they would be refused instead of made to wait.
+            LockStrength::Update if self.has_lock_modes && (self.weak.is_some() || self.repeats) => LockMode::Removal,
+            LockStrength::Move if self.has_lock_modes => LockMode::Move,
+            LockStrength::NoKeyUpdate | LockStrength::Update | LockStrength::Move => LockMode::Exclusive,
+        }
+    }
+
     /// Locks keys. `is_seen` means that the client sees the rows, so at REPEATABLE READ they must not be newer than its
     /// view.
     async fn lock_keys(
@@ -120,9 +139,15 @@ impl SessionTransaction {
             self.database.require_level_2("NOWAIT or SKIP LOCKED")?;
             return Err(Error::retry("the grid was upgraded during the transaction"));
         }
-        let mode = if how.shared && self.queues { LockMode::Shared } else { LockMode::Exclusive };
         let is_seen = is_seen && !keys.iter().any(|(_, key)| is_system_key(key));
+        let only_rows = how.only_rows && is_seen && self.has_lock_modes && self.weak.is_some();
+        let mut locking = Locking { mode: self.lock_mode(how.strength), only_rows, ..Locking::default() };
         let mut by_set = self.by_set(keys, true).await?;
+        for (set, _) in by_set.iter().filter(|_| how.is_explicit && only_rows && locking.mode == LockMode::Removal) {
+            if !self.explicitly_locked.contains(set) {
+                self.explicitly_locked.push(*set);
+            }
+        }
         // A consistent lock order avoids deadlocks.
         by_set.sort_unstable_by_key(|(set, _)| *set);
         let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);
@@ -130,18 +155,22 @@ impl SessionTransaction {
             if is_seen {
                 self.validate_before_locking().await?;
             }
-            Box::pin(self.lock_in_turn(keys, by_set, mode, how.if_locked, is_seen)).await?
+            Box::pin(self.lock_in_turn(keys, by_set, locking, how.if_locked, is_seen)).await?
         } else {
             let aborts = self.aborts_on_held_locks(keys.len()).await?;
             let mut batch = batch_of(keys, &by_set);
             if aborts && !batch.is_empty() {
-                self.add_skipped_lock(&mut batch);
+                self.add_skipped_lock(&mut batch, &mut locking.mode);
             }
             let if_held = if aborts { IfHeld::Abort } else { IfHeld::Wait };
-            let values = self.lock_batch(&batch, mode, if_held, is_seen).await?;
+            let values = self.lock_batch(&batch, locking, if_held, is_seen).await?;
             in_key_order(keys.len(), by_set, &batch, values)
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
+        if self.weak.as_ref().is_some_and(|weak| self.txn.take_move_after(&weak.read_view.view)) && !skip {
+            return Err(Error::retry("could not serialize access due to concurrent update"));
+        }
         // The row may have moved, and a client that is told it does not exist may never commit.
         if is_seen && values.contains(&None) {
             Box::pin(self.compare_pending()).await?;
@@ -151,7 +180,11 @@ impl SessionTransaction {
 
     /// See [`quorate_sql::storage::Transaction::lock_scanned`]. Only for rows of one set, which is what a page of a long
     /// scan has, so the order of locks is that of [`Self::lock_keys`].
-    pub(super) async fn lock_scanned_keys(&mut self, keys: &[(Placement, Bytes)]) -> Result<usize, Error> {
+    pub(super) async fn lock_scanned_keys(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        strength: LockStrength,
+    ) -> Result<usize, Error> {
         if keys.len() < SCANNED_ROWS_MIN || self.partial.allowed {
             return Ok(0);
         }
@@ -169,7 +202,8 @@ impl SessionTransaction {
             return Ok(0);
         }
         let keys: Vec<Bytes> = keys.iter().map(|(_, key)| key.clone()).collect();
-        let locked = self.txn.lock_scanned(self.weak.as_ref().map(|weak| &weak.read_view.view), set, &keys).await;
+        let (view, mode) = (self.weak.as_ref().map(|weak| &weak.read_view.view), self.lock_mode(strength));
+        let locked = self.txn.lock_scanned(view, set, &keys, mode).await;
         // The set may hold locks even after an error.
         self.writes_in(set);
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
@@ -182,8 +216,7 @@ impl SessionTransaction {
         keys: &[(Placement, Bytes)],
         next: &[(Placement, Bytes)],
     ) -> Result<(), Error> {
-        let is_read_committed = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted);
-        if !is_read_committed || self.optimistic.is_some() || next.len() > HELD_ROWS_MAX {
+        if !self.is_read_committed() || self.optimistic.is_some() || next.len() > HELD_ROWS_MAX {
             return self.get_keys(keys, ReadMode::EXCLUSIVE).await.map(drop);
         }
         // A statement that may have waited must not become optimistic.
@@ -196,13 +229,17 @@ impl SessionTransaction {
             by_set.sort_unstable_by_key(|(set, _)| *set);
             batch.extend(batch_of(step, &by_set));
         }
-        self.lock_batch(&batch, LockMode::Exclusive, IfHeld::Wait, true).await?;
+        self.lock_batch(&batch, Locking::default(), IfHeld::Wait, true).await?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         Ok(())
     }
 
     /// Locks the rows of the running statement and of those pipelined behind it, one each, as far as they are free.
-    pub(super) async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)]) -> Result<(), Error> {
+    pub(super) async fn lock_pipelined(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+        strength: LockStrength,
+    ) -> Result<(), Error> {
         // At REPEATABLE READ, each lock response is checked against the view.
         let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);
         if is_repeatable {
@@ -217,7 +254,7 @@ impl SessionTransaction {
         if keys.len() < 2 {
             return Ok(());
         }
-        let locked = self.txn.lock_ahead(&keys).await.map_err(self.fail())?;
+        let locked = self.txn.lock_ahead(&keys, self.lock_mode(strength)).await.map_err(self.fail())?;
         keys[..locked].iter().for_each(|(set, _)| self.writes_in(*set));
         self.weak.iter_mut().for_each(|weak| weak.locked_ahead = locked);
         Ok(())
@@ -228,7 +265,7 @@ impl SessionTransaction {
     async fn lock_batch(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
-        mode: LockMode,
+        how: Locking<'static>,
         if_held: IfHeld,
         is_seen: bool,
     ) -> Result<Vec<Vec<Option<Bytes>>>, Error> {
@@ -238,8 +275,8 @@ impl SessionTransaction {
         let validates = is_seen && if_held == IfHeld::Abort;
         let weak = self.weak.as_mut().filter(|weak| validates && weak.isolation == Isolation::ReadCommitted);
         let (validated, locked) = match weak.map(|weak| &mut weak.read_view.view).filter(|view| view.has_begun()) {
-            Some(view) => Box::pin(join(view.validate(), self.txn.lock_sets(batch, mode, if_held))).await,
-            None => (Ok(()), self.txn.lock_sets(batch, mode, if_held).await),
+            Some(view) => Box::pin(join(view.validate(), self.txn.lock_sets_with(batch, how, if_held))).await,
+            None => (Ok(()), self.txn.lock_sets_with(batch, how, if_held).await),
         };
         // Some sets may hold locks even after an error.
         batch.iter().for_each(|(set, _)| self.writes_in(*set));
@@ -258,7 +295,7 @@ impl SessionTransaction {
         &mut self,
         keys: &[(Placement, Bytes)],
         by_set: KeysBySet,
-        mode: LockMode,
+        how: Locking<'static>,
         if_locked: IfLocked,
         is_seen: bool,
     ) -> Result<Vec<Option<Bytes>>, Error> {
@@ -267,7 +304,7 @@ impl SessionTransaction {
             places.retain(|at| !skipped.contains(at));
             let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();
             let repeatable = self.weak.as_ref().filter(|weak| is_seen && weak.isolation == Isolation::RepeatableRead);
-            let locking = Locking { mode, skip, seen_in: repeatable.map(|weak| &weak.read_view.view) };
+            let locking = Locking { skip, seen_in: repeatable.map(|weak| &weak.read_view.view), ..how };
             let found = self.txn.lock(set, &wanted, locking).await.map_err(self.fail())?;
             self.writes_in(set);
             if let Some(weak) = self.weak.as_mut().filter(|_| !wanted.is_empty()) {
@@ -330,13 +367,13 @@ impl SessionTransaction {
     }
 }
 
-fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<Bytes>)> {
+pub(super) fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<Bytes>)> {
     by_set.iter().map(|(set, places)| (*set, places.iter().map(|at| keys[*at].1.clone()).collect())).collect()
 }
 
 /// Puts the values of a batch into the order of the keys. The batch may have further sets, and further keys at the
 /// end of each set.
-fn in_key_order(
+pub(super) fn in_key_order(
     keys: usize,
     by_set: KeysBySet,
     batch: &[(SetId, Vec<Bytes>)],

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use quorate_sql::error::Error;
-use quorate_sql::storage::{Isolation, Placement, ReadMode};
+use quorate_sql::storage::{IfLocked, Isolation, Placement, ReadMode};
 use quorate_txn::coordinator::IfHeld;
 use quorate_txn::protocol::{LockMode, SetId};
 
@@ -30,8 +30,8 @@ pub(super) enum Shortcut {
 pub(super) struct Optimistic {
     /// The number of keys that it has locked.
     keys: usize,
-    /// At READ COMMITTED, the key that was read without its lock.
-    skipped_lock: Option<(SetId, Bytes)>,
+    /// At READ COMMITTED, the key that was read without its lock, and the mode of that lock.
+    skipped_lock: Option<(SetId, Bytes, LockMode)>,
 }
 
 impl SessionTransaction {
@@ -64,10 +64,13 @@ impl SessionTransaction {
             (Some(Shortcut::Lease), Some(set), ReadMode::Client, _) => {
                 !self.partial.allowed && self.txn.begin_by_lease(set)
             }
-            (Some(Shortcut::Optimism), Some(set), ReadMode::EXCLUSIVE, [(_, key)]) => {
+            (Some(Shortcut::Optimism), Some(set), ReadMode::Lock(how), [(_, key)])
+                if !how.is_shared() && how.if_locked == IfLocked::Wait =>
+            {
+                let mode = self.lock_mode(how.strength);
                 let is_taken = self.try_optimism() && self.txn.begin_optimistically(set);
                 if let Some(optimistic) = self.optimistic.as_mut().filter(|_| is_taken && self.weak.is_some()) {
-                    optimistic.skipped_lock = Some((set, key.clone()));
+                    optimistic.skipped_lock = Some((set, key.clone(), mode));
                 }
                 is_taken
             }
@@ -88,8 +91,12 @@ impl SessionTransaction {
     }
 
     /// Adds the skipped lock to a batch of locks that will abort instead of waiting. The other keys keep their places.
-    pub(super) fn add_skipped_lock(&mut self, batch: &mut Vec<(SetId, Vec<Bytes>)>) {
-        let Some((set, key)) = self.optimistic.as_mut().and_then(|it| it.skipped_lock.take()) else { return };
+    /// The batch's `mode` is raised to that of the skipped lock.
+    pub(super) fn add_skipped_lock(&mut self, batch: &mut Vec<(SetId, Vec<Bytes>)>, mode: &mut LockMode) {
+        let Some((set, key, own)) = self.optimistic.as_mut().and_then(|it| it.skipped_lock.take()) else { return };
+        if !mode.excludes_key_shares() {
+            *mode = own;
+        }
         match batch.binary_search_by_key(&set, |(set, _)| *set) {
             Ok(at) => batch[at].1.push(key),
             Err(at) => batch.insert(at, (set, vec![key])),
@@ -98,10 +105,10 @@ impl SessionTransaction {
 
     /// Takes the skipped lock. The statement continues like any other.
     pub(super) async fn end_optimism(&mut self) -> Result<(), Error> {
-        let mut batch = Vec::new();
-        self.add_skipped_lock(&mut batch);
+        let (mut batch, mut mode) = (Vec::new(), LockMode::Exclusive);
+        self.add_skipped_lock(&mut batch, &mut mode);
         if !batch.is_empty() {
-            Box::pin(self.txn.lock_sets(&batch, LockMode::Exclusive, IfHeld::Abort)).await.map_err(self.fail())?;
+            Box::pin(self.txn.lock_sets(&batch, mode, IfHeld::Abort)).await.map_err(self.fail())?;
         }
         self.optimistic = None;
         Ok(())

@@ -27,6 +27,9 @@ pub enum Change {
         /// Its default isolation level.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         isolation: Option<Isolation>,
+        /// See [`Options::has_postgresql_locks`](crate::model::options::Options::has_postgresql_locks).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_postgresql_locks: bool,
     },
     /// Steers the jobs of a location, or all.
     Steer {

@@ -60,6 +60,9 @@ pub struct Options {
     pub is_template: bool,
     /// `ALLOW_CONNECTIONS false`.
     pub refuses_connections: bool,
+    /// Its sessions begin with PostgreSQL's row locks, and not with the stronger ones of feature level 3.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_postgresql_locks: bool,
 }
 
 impl Options {

@@ -129,12 +129,15 @@ impl<P: Port> AdminService<P> {
             }
             let described = choice.owner.identity.and_then(|identity| index.described(identity.grid, identity.number));
             notes.extend(described.and_then(|(description, _)| missing_roles(&model, description)));
+            let has_postgresql_locks = model.level >= Feature::RowLockModes.level()
+                && described.as_ref().is_some_and(|(_, settings)| settings.options.has_postgresql_locks);
             let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
                 wish: wish.clone(),
                 lineage: choice.origin.lineage,
                 replica_sets: asked.replica_sets.or(Some(choice.origin.replica_sets)),
                 locale: choice.origin.locale,
+                has_postgresql_locks,
                 isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
             let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };

@@ -25,6 +25,7 @@ mod lane;
 mod link;
 mod open;
 mod ranges;
+mod read_set;
 mod shared;
 mod spans;
 mod transaction;
@@ -40,8 +41,8 @@ pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
 pub use ranges::{MergedRange, RangeMerge};
 pub use transaction::{
-    HELD_ROWS_MAX, IfHeld, LockLimit, Locked, LockedSets, Locking, Omissions, Options, Page, PartialRead, ReadAhead,
-    ReadAheadExtent, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction, View,
+    HELD_ROWS_MAX, IfHeld, KeyCheck, LockLimit, Locked, LockedSets, Locking, Omissions, Options, Page, PartialRead,
+    ReadAhead, ReadAheadExtent, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction, View,
 };
 
 use crate::clock::{Clock, Timestamp};

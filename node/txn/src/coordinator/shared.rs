@@ -175,6 +175,7 @@ impl Shared {
             Operation::Lock { patience, .. } | Operation::LockShared { patience, .. } => patience.limit_ms,
             Operation::Recheck(asked) => asked.patience.limit_ms,
             Operation::LockRows(request) => request.patience.limit_ms,
+            Operation::LockKeys(request) => request.0.patience.limit_ms,
             _ => 0,
         };
         let limit = self.config.answer_timeout + Duration::from_millis(waits.into());

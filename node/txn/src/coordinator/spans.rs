@@ -16,10 +16,10 @@ const LOCKED_MAX: usize = 1 << 19;
 const POINTS_JOINED: usize = 32;
 /// Each search is a message of its own; further ones are plain spans.
 const SEARCHES_MAX: usize = 16;
-/// See [`SpanSet::may_contain_any`].
-const SPANS_SEARCHED_MAX: usize = 256;
+/// Beyond so many spans, a search for a key costs more than it can save.
+pub(super) const SPANS_SEARCHED_MAX: usize = 256;
 /// See [`SpanSet::is_small`].
-const SPANS_SMALL: usize = 64;
+pub(super) const SPANS_SMALL: usize = 64;
 /// Bytes of their keys in a message, which has room for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
 
@@ -43,16 +43,18 @@ impl SpanSet {
         self.spans.is_empty() && self.searches.is_empty()
     }
 
-    /// False only if no span contains any of the keys. Many spans are not searched.
-    pub(crate) fn may_contain_any<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
-        keys.any(|key| self.may_contain(key, SPANS_SEARCHED_MAX))
-    }
-
     /// Whether the key was read. Beyond `searched_max` spans, any key may have been.
     pub(crate) fn may_contain(&self, key: &Bytes, searched_max: usize) -> bool {
         self.spans.len() > searched_max
             || self.spans.iter().any(|span| span.contains(key))
             || self.searches.iter().any(|search| search.start <= *key && *key < search.end)
+    }
+
+    /// Keeps the keys that no plain span contains.
+    pub(crate) fn retain_outside(&mut self, keys: &mut Vec<Bytes>) {
+        self.tidy();
+        let before = |key: &Bytes| self.spans[..self.spans.partition_point(|span| span.start <= *key)].last();
+        keys.retain(|key| !before(key).is_some_and(|span| span.contains(key)));
     }
 
     /// Whether validating the set takes one small message and little work.

@@ -10,7 +10,9 @@ use super::read::leader;
 use super::state::State;
 use crate::apply::next_key;
 use crate::clock::Timestamp;
-use crate::protocol::{ANSWER_BYTES, Failure, LockRequest, LockScanned, LockedRow, Patience, Refusal, Span, TxnId};
+use crate::protocol::{
+    ANSWER_BYTES, Failure, LockMode, LockRequest, LockScanned, LockedRow, Patience, Refusal, Span, TxnId,
+};
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
 
@@ -22,11 +24,12 @@ const KEYS_PER_PASS: usize = 64;
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::LockScanned`] and rule 30 (locks on scanned rows). The whole range of the keys
     /// is checked, so a change between them also gives `false`.
-    pub(super) async fn lock_scanned(&self, request: &LockScanned) -> Result<bool, Failure> {
+    pub(super) async fn lock_scanned(&self, request: &LockScanned, mode: LockMode) -> Result<bool, Failure> {
         let LockScanned { txn, age, ref keys, since, snapshot } = *request;
         let Some(range) = Span::covering(keys).filter(|_| keys.is_sorted_by(|a, b| a < b)) else { return Ok(false) };
         // In this order: the locks keep new writers out, and an earlier one is either still pending or found below.
-        if self.lock_leading_keys(txn, age, keys)? < keys.len() || has_writers(&mut *self.leading_state()?, txn, &range)
+        if self.lock_leading_keys(txn, age, keys, mode)? < keys.len()
+            || has_writers(&mut *self.leading_state()?, txn, &range)
         {
             return Ok(false);
         }
@@ -38,7 +41,13 @@ impl ReplicaSet {
     }
 
     /// Locks the leading free ones of ascending keys with one acquisition of the mutex. Returns their number.
-    pub(super) fn lock_leading_keys(&self, txn: TxnId, age: u64, keys: &[Bytes]) -> Result<usize, Failure> {
+    pub(super) fn lock_leading_keys(
+        &self,
+        txn: TxnId,
+        age: u64,
+        keys: &[Bytes],
+        mode: LockMode,
+    ) -> Result<usize, Failure> {
         let (now, mut state) = (self.now(), self.leading_state()?);
         check_may_lock(&mut state, txn, now)?;
         // A key without a lock may still be held by a staged write.
@@ -46,15 +55,15 @@ impl ReplicaSet {
             return Ok(0);
         }
         let locks = &mut leader(&mut state).locks;
-        if locks.lock_run(txn, age, keys) {
+        if locks.lock_run(txn, age, keys, mode) {
             return Ok(keys.len());
         }
         let patience = Patience { txn: Some(txn), age, holds_locks: false, limit_ms: 0 };
         for (taken, key) in keys.iter().enumerate() {
-            if locks.in_the_way(txn, key, false).is_some() {
+            if locks.in_the_way(txn, key, mode).is_some() {
                 return Ok(taken);
             }
-            locks.lock(now, txn, &patience, key);
+            locks.lock_key(now, txn, &patience, key, mode);
         }
         Ok(keys.len())
     }

@@ -47,7 +47,7 @@ impl Claims {
             self.writes.extend(claimed);
         }
         let mut points = Vec::new();
-        for span in reads {
+        for span in reads.iter().filter(|span| !span.is_key_share()) {
             if let Some(end) = &span.end {
                 let copy = Span::range(Bytes::copy_from_slice(&span.start), Bytes::copy_from_slice(end));
                 self.ranges.push((copy, txn));

@@ -12,26 +12,30 @@ use super::{Leader, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command, Upkeep};
 use crate::failpoint;
-use crate::protocol::{COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, SetId, Span, Term, TxnId, Write};
+use crate::protocol::{
+    COMMIT_BYTES_MAX, Failure, LockClaims, LockMode, Operation, Outcome, Refusal, Reply, SetId, Span, Tenure, Term,
+    TxnId, Write,
+};
 use crate::store::record::{LoggedWrite, PrepareRecord};
 use crate::traits::{Proposal, Unapplied};
 
 /// This set's part of a transaction, as a message brings it.
-pub(super) struct Part {
-    pub(super) term: Term,
-    pub(super) txn: TxnId,
+struct Part {
+    term: Term,
+    txn: TxnId,
     /// The clock of its message.
-    pub(super) sent: Timestamp,
-    pub(super) snapshot: Timestamp,
-    pub(super) reads: Vec<Span>,
-    pub(super) writes: Vec<Write>,
+    sent: Timestamp,
+    snapshot: Timestamp,
+    reads: Vec<Span>,
+    writes: Vec<Write>,
+    locks: LockClaims,
     /// `None`: the whole transaction, to be committed at once.
-    pub(super) prepare: Option<PrepareWith>,
+    prepare: Option<PrepareWith>,
 }
 
-pub(super) struct PrepareWith {
-    pub(super) staged: u32,
-    pub(super) participants: Vec<SetId>,
+struct PrepareWith {
+    staged: u32,
+    participants: Vec<SetId>,
 }
 
 /// What became of a message that may be a duplicate.
@@ -45,7 +49,23 @@ enum Taken {
 }
 
 impl ReplicaSet {
-    pub(super) async fn commit(&self, part: Part) -> Result<Reply, Failure> {
+    /// Serves an [`Operation::Commit`] or [`Operation::Prepare`].
+    pub(super) async fn commit(
+        &self,
+        operation: Operation,
+        locks: LockClaims,
+        sent: Timestamp,
+    ) -> Result<Reply, Failure> {
+        let part = match operation {
+            Operation::Commit { term, txn, snapshot, reads, writes } => {
+                Part { term, txn, sent, snapshot, reads, writes, locks, prepare: None }
+            }
+            Operation::Prepare { term, txn, snapshot, reads, writes, staged, participants } => {
+                let prepare = Some(PrepareWith { staged, participants });
+                Part { term, txn, sent, snapshot, reads, writes, locks, prepare }
+            }
+            _ => return Err(Failure::Refused(Refusal::Limit("only a commit or prepare claims locks".to_owned()))),
+        };
         let (term, txn) = (part.term, part.txn);
         self.once(term, txn, Ends::Always, self.validate_and_commit(part)).await
     }
@@ -116,7 +136,7 @@ impl ReplicaSet {
     }
 
     async fn validate_and_commit(&self, part: Part) -> Result<Reply, Failure> {
-        let Part { term, txn, sent, snapshot, reads, writes, prepare } = part;
+        let Part { term, txn, sent, snapshot, reads, writes, locks, prepare } = part;
         check_part(snapshot, &reads, &writes)?;
         if prepare.is_some() {
             failpoint::hit("element.before_prepare");
@@ -147,6 +167,7 @@ impl ReplicaSet {
             let over = if reads.is_empty() { Timestamp::ZERO } else { snapshot };
             let log = self.log()?;
             let leader = leader(state);
+            self.claim_locks(leader, txn, &locks)?;
             leader.demand = self.now();
             let at = leader.assign(&self.clock, over);
             let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
@@ -159,7 +180,11 @@ impl ReplicaSet {
                     let record = PrepareRecord {
                         at,
                         participants: participants.clone(),
-                        reads: reads.to_vec(),
+                        reads: reads
+                            .iter()
+                            .cloned()
+                            .chain(locks.key_shares.iter().cloned().map(Span::key_share))
+                            .collect(),
                         writes: logged,
                         staged: *staged,
                     };
@@ -195,6 +220,24 @@ impl ReplicaSet {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Refuses a commit that has lost a lock which it relies on, and grants its key shares until its outcome.
+    fn claim_locks(&self, leader: &mut Leader, txn: TxnId, claims: &LockClaims) -> Result<(), Failure> {
+        let (term, locks) = (leader.term, &mut leader.locks);
+        if claims.tenure.is_some()
+            && claims.tenure != locks.tenure(txn).map(|number| Tenure { term, number })
+            && !self.options.breaks.tenure
+        {
+            return Err(Failure::Refused(Refusal::Aborted));
+        }
+        for key in &claims.key_shares {
+            if let Some(holder) = locks.in_the_way(txn, key, LockMode::KeyShare) {
+                return Err(Failure::Refused(conflict(key.clone(), holder)));
+            }
+            locks.grant_key_share(txn, key);
+        }
+        Ok(())
     }
 
     /// Whether the staged writes are all there and in nobody's way; their keys are exclusive since they were staged.

@@ -84,7 +84,7 @@ impl ReplicaSet {
         request: &LockRequest,
         since: Duration,
     ) -> Result<Option<(Safe, LockedRow)>, Failure> {
-        let ([key], LockMode::Exclusive | LockMode::Shared) = (&request.keys[..], request.mode) else {
+        let ([key], true) = (&request.keys[..], request.mode.is_exclusive() || request.mode == LockMode::Shared) else {
             return Ok(None);
         };
         let (safe, by, decided) = {
@@ -105,7 +105,8 @@ impl ReplicaSet {
         // The record is gone if the outcome was applied meanwhile.
         let record = self.store.prepared(by).map_err(|error| self.fatal(error))?;
         let write = record.and_then(|record| record.writes.into_iter().find(|write| write.key == key));
-        Ok(write.map(|write| {
+        // An absent row may stay out of the read set, so nothing would notice if this outcome were revoked.
+        Ok(write.filter(|write| write.value.is_some()).map(|write| {
             let value = write.value.map(|value| Bytes::copy_from_slice(&value));
             (safe, LockedRow { value, changed: decided.outcome, committed: decided.commit, by: Some(by) })
         }))

@@ -1,5 +1,6 @@
 //! Requests for locks at the leader: they are taken one by one, then whoever is about to write the keys is waited for, and then they are read.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,28 +8,169 @@ use bytes::Bytes;
 use super::ReplicaSet;
 use super::bulk_locks::BULK_KEYS_MIN;
 use super::locks::{Acquired, Fate, OUTCOME_PATIENCE};
+use super::proof::Proof;
 use super::read::{Safe, leader};
 use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
 use crate::protocol::{
-    ANSWER_BYTES, Failure, LockMode, LockRequest, LockedRow, NewestRow, Patience, Refusal, Reply, Span, TxnId,
+    ANSWER_BYTES, Failure, LockMode, LockOptions, LockRelease, LockRequest, LockedKeys, LockedRow, NewestRow, Patience,
+    Refusal, Reply, Span, Tenure, TxnId,
 };
+
+/// The keys of a request that were not locked because they have no row, each with its last version.
+type AbsentRows = BTreeMap<Bytes, LockedRow>;
 
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::Lock`].
     pub(super) async fn lock_keys(&self, patience: Patience, keys: Vec<Bytes>) -> Result<Reply, Failure> {
         let request = LockRequest { patience, keys, mode: LockMode::Exclusive, skip: false, at: None };
-        let (safe, rows) = self.lock_and_read(&request, true).await?;
+        let (safe, rows) = self.lock_and_read(&request, true, &AbsentRows::new()).await?;
         let rows = rows.into_iter().flatten().map(|row| NewestRow { value: row.value, changed: row.changed });
         Ok(Reply::Locked { snapshot: safe.snapshot, index: safe.index, rows: rows.collect() })
     }
 
     /// See [`crate::protocol::Operation::LockRows`].
     pub(super) async fn lock_rows(&self, request: &LockRequest) -> Result<Reply, Failure> {
-        let (safe, rows) = self.lock_and_read(request, false).await?;
-        // It only rises, so what it is by now is enough for the snapshot too.
-        let system_index = if self.options.breaks.system_index { 0 } else { self.state.lock().system_index };
+        let (safe, rows) = self.lock_and_read(request, false, &AbsentRows::new()).await?;
+        let system_index = self.system_index(&self.state.lock());
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
+    }
+
+    /// It only rises, so what it is by now is enough for an earlier snapshot too.
+    fn system_index(&self, state: &State) -> u64 {
+        if self.options.breaks.system_index { 0 } else { state.system_index }
+    }
+
+    /// See [`crate::protocol::Operation::LockKeys`].
+    pub(super) async fn lock_with_options(
+        &self,
+        request: &LockRequest,
+        options: &LockOptions,
+        proof: Proof,
+    ) -> Result<Reply, Failure> {
+        let (txn, mode) = (owner(&request.patience)?, request.mode);
+        // Before the locks are taken: those of earlier requests stay, also on absent keys.
+        let (held, absent) = if options.only_rows { self.survey(txn, request)? } else { Default::default() };
+        let tenure_before = self.tenure(txn)?;
+        let (safe, rows) = match options.reads.is_empty() {
+            true => self.lock_and_read(request, false, &absent).await?,
+            false => Box::pin(self.lock_and_read_others(txn, request, &options.reads)).await?,
+        };
+        let is_absent = |row: &Option<LockedRow>| row.as_ref().is_some_and(|row| row.value.is_none());
+        let gone =
+            || request.keys.iter().zip(&rows).enumerate().filter(|(_, (_, row))| options.only_rows && is_absent(row));
+        let (mut moved, mut surplus) = (Vec::new(), Vec::new());
+        let system_index = {
+            let mut state = self.leading_state()?;
+            let locks = &mut leader(&mut state).locks;
+            for (at, (key, row)) in gone() {
+                let by = row.as_ref().and_then(|row| row.by);
+                moved.extend(by.is_some_and(|by| locks.has_moved(key, by)).then_some(at as u32));
+                surplus.extend((!held[at]).then(|| key.clone()));
+            }
+            if !surplus.is_empty() {
+                let (keys, key_shares) =
+                    if mode == LockMode::KeyShare { (Vec::new(), surplus) } else { (surplus, Vec::new()) };
+                locks.release_some(self.now(), txn, &LockRelease { keys, key_shares, ..LockRelease::default() });
+            }
+            self.system_index(&state)
+        };
+        let is_unvalidated = options.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe);
+        if is_unvalidated || gone().next().is_some() {
+            self.give(proof, safe.term).await?;
+        }
+        // Locks that were dropped during this request must not count for the tenure that began afterwards.
+        let tenure = self.tenure(txn)?;
+        if matches!(mode, LockMode::KeyShare | LockMode::Guard) {
+            let is_locked = |(at, _): &(usize, &Bytes)| {
+                !options.reads.is_empty()
+                    || rows.get(*at).is_some_and(|row| row.is_some() && !(options.only_rows && is_absent(row)))
+            };
+            let leader = self.leading()?;
+            let is_held = |key| {
+                if mode == LockMode::Guard { leader.locks.guards(txn, key) } else { leader.locks.holds(txn, key, mode) }
+            };
+            if tenure_before.is_some_and(|before| Some(before) != tenure)
+                || !request.keys.iter().enumerate().filter(is_locked).all(|(_, key)| is_held(key))
+            {
+                return Err(Failure::NotLeader { hint: None });
+            }
+        }
+        let Safe { snapshot, index, .. } = safe;
+        Ok(Reply::LockedKeys(Box::new(LockedKeys { snapshot, index, system_index, rows, moved, tenure })))
+    }
+
+    fn tenure(&self, txn: TxnId) -> Result<Option<Tenure>, Failure> {
+        let mut leader = self.leading()?;
+        let term = leader.term;
+        Ok(leader.locks.tenure(txn).map(|number| Tenure { term, number }))
+    }
+
+    /// Says of each key of a request whether the transaction holds it already, and finds those without a row if the
+    /// request would otherwise wait or miss. Without contention no row is read here, so that none is read twice.
+    fn survey(&self, txn: TxnId, request: &LockRequest) -> Result<(Vec<bool>, AbsentRows), Failure> {
+        let (held, candidates): (Vec<bool>, Vec<&Bytes>) = {
+            let state = self.leading_state()?;
+            let leader = state.leader.as_ref().expect("checked by leading_state");
+            let is_contended = |key: &Bytes| {
+                leader.locks.in_the_way(txn, key, request.mode).is_some()
+                    || state.staged.iter().any(|(by, staged)| *by != txn && staged.first <= *key && *key <= staged.last)
+            };
+            // While it waits for one key, a request must not hold another that has no row.
+            let waits = !request.skip && request.keys.iter().any(is_contended);
+            // A prepared insert may have been acknowledged. It leaves the intents only after its row is stored.
+            let may_come = |key: &Bytes| {
+                state.intents.writer_of(key, txn).or_else(|| leader.flight_claims.writer_of(key, txn)).is_some()
+                    || state.prepared.values().any(|it| it.staged.as_ref().is_some_and(|span| span.contains(key)))
+            };
+            let candidates =
+                request.keys.iter().filter(|key| (waits || (request.skip && is_contended(key))) && !may_come(key));
+            (request.keys.iter().map(|key| leader.locks.holds(txn, key, request.mode)).collect(), candidates.collect())
+        };
+        let (stager, mut absent) = (self.state.lock().staged.contains_key(&txn).then_some(txn), AbsentRows::new());
+        for key in candidates {
+            let row = self.locked_row(stager, key)?;
+            absent.extend(row.value.is_none().then(|| (key.clone(), row)));
+        }
+        Ok((held, absent))
+    }
+
+    /// Takes the locks of a request, and reads other keys. Only their writers are waited for.
+    async fn lock_and_read_others(
+        &self,
+        txn: TxnId,
+        request: &LockRequest,
+        reads: &[Bytes],
+    ) -> Result<(Safe, Vec<Option<LockedRow>>), Failure> {
+        let (patience, since) = (&request.patience, self.now());
+        self.wait_for_stagers(txn, &Vec::from_iter(reads.iter().cloned().map(Span::key)), patience).await?;
+        let left = || Patience { limit_ms: self.left_of(patience, since), ..*patience };
+        for key in &request.keys {
+            let acquired = {
+                let mut state = self.leading_state()?;
+                check_may_lock(&mut state, txn, self.now())?;
+                leader(&mut state).locks.lock_key(self.now(), txn, &left(), key, request.mode)
+            };
+            self.acquired(acquired, key).await?;
+        }
+        let read = LockRequest {
+            patience: left(),
+            keys: reads.to_vec(),
+            mode: LockMode::Unlocked,
+            skip: false,
+            at: request.at,
+        };
+        self.lock_and_read(&read, false, &AbsentRows::new()).await
+    }
+
+    /// See [`crate::protocol::Operation::ReleaseLocks`].
+    pub(super) fn release_locks(&self, txn: TxnId, release: &LockRelease) -> Result<Reply, Failure> {
+        let mut state = self.leading_state()?;
+        let has_ended = state.is_late(txn).is_some() || leader(&mut state).seen.contains(txn);
+        if !has_ended && !state.prepared.contains_key(&txn) && !leader(&mut state).flight_claims.claims(txn) {
+            leader(&mut state).locks.release_once(self.now(), txn, release);
+        }
+        Ok(Reply::Done)
     }
 
     /// See [`crate::protocol::Operation::UnlockKeys`]. A late copy may release a lock that was taken again. That is
@@ -47,12 +189,14 @@ impl ReplicaSet {
         &self,
         request: &LockRequest,
         gives_way: bool,
+        absent: &AbsentRows,
     ) -> Result<(Safe, Vec<Option<LockedRow>>), Failure> {
         let (patience, since) = (&request.patience, self.now());
         let txn = owner(patience)?;
         let mut locked = request.keys.clone();
         locked.sort_unstable();
         locked.dedup();
+        locked.retain(|key| !absent.contains_key(key));
         if request.skip {
             locked = Box::pin(self.take_free(txn, request, locked)).await?;
         } else if request.mode != LockMode::Unlocked {
@@ -72,10 +216,11 @@ impl ReplicaSet {
             safe = self.safe_within(request.at, Some(&spans)).await?;
         }
         let staged = self.state.lock().staged.get(&txn).map(|staged| staged.first.clone()..=staged.last.clone());
-        let (mut rows, one_by_one) = match self.read_locked_rows(request)? {
-            Some(rows) => (rows, &[][..]),
-            None => (Vec::with_capacity(request.keys.len()), &request.keys[..]),
-        };
+        let (mut rows, one_by_one) =
+            match absent.is_empty().then(|| self.read_locked_rows(request)).transpose()?.flatten() {
+                Some(rows) => (rows, &[][..]),
+                None => (Vec::with_capacity(request.keys.len()), &request.keys[..]),
+            };
         let mut bytes = 0;
         for key in one_by_one {
             if bytes >= ANSWER_BYTES {
@@ -83,7 +228,10 @@ impl ReplicaSet {
             }
             let is_locked = !request.skip || locked.binary_search(key).is_ok();
             let stager = staged.as_ref().filter(|staged| staged.contains(key)).map(|_| txn);
-            let row = is_locked.then(|| self.locked_row(stager, key)).transpose()?;
+            let row = match absent.get(key) {
+                Some(row) => Some(row.clone()),
+                None => is_locked.then(|| self.locked_row(stager, key)).transpose()?,
+            };
             bytes += row.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len);
             rows.push(row);
         }
@@ -104,8 +252,8 @@ impl ReplicaSet {
         gives_way: bool,
     ) -> Result<(), Failure> {
         let (patience, since) = (&request.patience, self.now());
-        let is_bulk = keys.len() >= BULK_KEYS_MIN && request.mode == LockMode::Exclusive;
-        let taken = if is_bulk { self.lock_leading_keys(txn, patience.age, keys)? } else { 0 };
+        let is_bulk = keys.len() >= BULK_KEYS_MIN && request.mode.is_exclusive();
+        let taken = if is_bulk { self.lock_leading_keys(txn, patience.age, keys, request.mode)? } else { 0 };
         let (keys, holds_locks) = (&keys[taken..], patience.holds_locks || (gives_way && taken > 0));
         // Whoever has locked a key as well as staged it is waited for in the key's queue.
         let (unlocked, staged): (Vec<Span>, _) = {
@@ -128,7 +276,7 @@ impl ReplicaSet {
                     let locks = &mut leader(&mut state).locks;
                     // Else it may be free only because its holder has staged it meanwhile.
                     if std::mem::replace(&mut looked_at, locks.staged) == locks.staged || locks.holder(key).is_some() {
-                        break locks.lock_key(self.now(), txn, &waiting, key, request.mode == LockMode::Shared);
+                        break locks.lock_key(self.now(), txn, &waiting, key, request.mode);
                     }
                 }
                 Box::pin(self.wait_for_stagers(txn, &[Span::key(key.clone())], &waiting)).await?;
@@ -154,13 +302,13 @@ impl ReplicaSet {
                     let writer = state.intents.writer_of(&key, txn).map(|owned| owned.txn);
                     let locks = &mut leader(&mut state).locks;
                     let writer = writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.shares(txn, &key));
-                    let locker = locks.in_the_way(txn, &key, request.mode == LockMode::Shared);
+                    let locker = locks.in_the_way(txn, &key, request.mode);
                     let Some(holder) = stager.or(locker).or(writer) else {
                         // Else it may be free only because its holder has staged it meanwhile.
                         if locks.staged != looked_at {
                             continue;
                         }
-                        locks.lock_key(self.now(), txn, &request.patience, &key, request.mode == LockMode::Shared);
+                        locks.lock_key(self.now(), txn, &request.patience, &key, request.mode);
                         taken.push(key);
                         break;
                     };

@@ -1,5 +1,5 @@
-//! Locks in a leader's memory: exclusive on keys, shared on spans. They make transactions wait instead of fail; nothing that is
-//! promised rests on them.
+//! Locks in a leader's memory: exclusive on keys, shared on spans. They make transactions wait instead of fail. A
+//! commit relies on them only through the claims that it states, see [`key_shares`].
 //!
 //! Keys have a holder and a queue in order of arrival. A waiter waits for the holder and for all before it in the queue; if it
 //! holds locks itself (somewhere) and is younger than one of them, it gives up once nothing has moved for the deadlock
@@ -9,6 +9,7 @@
 //! Nobody queues behind those who wait for it. Sessions do not say that they hold locks: they stay in their queues, and look for circles in
 //! [`LockTable::waits`] of all sets.
 
+mod key_shares;
 mod runs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,8 +18,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use self::key_shares::Moves;
 use self::runs::Runs;
-use crate::protocol::{GatewayId, Patience, Span, TxnId, Waiting, is_system_key};
+use crate::protocol::{GatewayId, LockMode, Patience, Span, TxnId, Waiting, is_system_key};
 
 /// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
 /// takes to find out what became of one whose gateway has gone; short enough not to hold others up when a set is down.
@@ -43,6 +45,9 @@ pub(crate) struct LockTable {
     queued: BTreeSet<Bytes>,
     spans: Vec<SpanLock>,
     owners: BTreeMap<TxnId, Owner>,
+    /// Guarded keys, each with its holder.
+    guards: BTreeSet<(Bytes, TxnId)>,
+    moves: Moves,
     arrivals: u64,
     /// Counts the locks that were dropped because their keys are staged.
     pub(crate) staged: u64,
@@ -51,7 +56,28 @@ pub(crate) struct LockTable {
 #[derive(Debug, Default)]
 struct KeyLock {
     holder: Option<(TxnId, u64)>,
+    /// The holder has the key in [`LockMode::Removal`]. Of no meaning without a holder.
+    excludes_key_shares: bool,
+    /// The holders in [`LockMode::KeyShare`].
+    sharers: BTreeSet<TxnId>,
     queue: VecDeque<Waiter>,
+}
+
+impl KeyLock {
+    /// The other transactions whose locks on this key conflict with a mode that is not [`LockMode::Shared`].
+    fn conflicts(&self, txn: TxnId, mode: LockMode) -> impl Iterator<Item = TxnId> + '_ {
+        let holder = self.holder.filter(|_| mode.is_exclusive() || self.excludes_key_shares).map(|(holder, _)| holder);
+        let sharers = self.sharers.iter().copied().take_while(move |_| mode.excludes_key_shares());
+        holder.into_iter().chain(sharers).filter(move |other| *other != txn)
+    }
+
+    fn is_held_by(&self, txn: TxnId) -> bool {
+        self.holder.is_some_and(|(holder, _)| holder == txn)
+    }
+
+    fn is_unused(&self) -> bool {
+        self.holder.is_none() && self.sharers.is_empty() && self.queue.is_empty()
+    }
 }
 
 #[derive(Debug)]
@@ -74,6 +100,7 @@ impl SpanLock {
 #[derive(Debug)]
 struct Waiter {
     txn: TxnId,
+    mode: LockMode,
     age: u64,
     arrival: u64,
     holds_locks: bool,
@@ -86,75 +113,119 @@ struct Waiter {
 #[derive(Debug, Default)]
 struct Owner {
     keys: BTreeSet<Bytes>,
+    key_shares: BTreeSet<Bytes>,
+    guards: BTreeSet<Bytes>,
+    /// See [`LockTable::tenure`].
+    tenure: Option<u64>,
+    /// The number of the last release that was executed.
+    released: u64,
 }
 
 impl LockTable {
     /// Locks a key, at once or later.
-    pub(crate) fn lock(&mut self, now: Duration, txn: TxnId, patience: &Patience, key: &Bytes) -> Acquired {
-        if let Some((holder, age)) = self.runs.holder(key, None) {
-            if holder == txn {
-                return Acquired::Now;
-            }
-            self.runs.release_keys(holder, [key].into_iter());
-            self.keys.insert(key.clone(), KeyLock { holder: Some((holder, age)), queue: VecDeque::new() });
-            self.owners.entry(holder).or_default().keys.insert(key.clone());
-        }
-        let is_first = self.shares(txn, key);
-        let free = self.spans_allow(key, txn, if is_first { 0 } else { u64::MAX });
-        let lock = self.keys.entry(key.clone()).or_default();
-        match lock.holder {
-            Some((holder, _)) if holder == txn => return Acquired::Now,
-            // Whoever is in the queue of a free key waits for a span, and that waits for this transaction.
-            None if free => {
-                lock.holder = Some((txn, patience.age));
-                self.owners.entry(txn).or_default().keys.insert(key.clone());
-                return Acquired::Now;
-            }
-            _ => {}
-        }
-        self.arrivals += 1;
-        let (waiter, fate) = waiter(now, txn, patience, if is_first { 0 } else { self.arrivals });
-        lock.queue.insert(if is_first { 0 } else { lock.queue.len() }, waiter);
-        self.queued.insert(key.clone());
-        Acquired::Later(fate)
-    }
-
-    /// Locks all of these ascending keys as one run, if their range has no other locks. Returns whether it did.
-    pub(crate) fn lock_run(&mut self, txn: TxnId, age: u64, keys: &[Bytes]) -> bool {
-        let Some(range) = Span::covering(keys).filter(|range| !is_system_key(&range.start)) else { return false };
-        let is_free = keys_in(&self.keys, &range).next().is_none()
-            && self.spans.iter().all(|lock| lock.txn == txn || !lock.span.overlaps(&range));
-        let is_locked = is_free && self.runs.add((txn, age), keys);
-        if is_locked {
-            self.owners.entry(txn).or_default();
-        }
-        is_locked
-    }
-
-    /// Locks a key for the transaction alone, or against writers.
     pub(crate) fn lock_key(
         &mut self,
         now: Duration,
         txn: TxnId,
         patience: &Patience,
         key: &Bytes,
-        shared: bool,
+        mode: LockMode,
     ) -> Acquired {
-        match shared {
-            true => self.lock_shared(now, txn, patience, &Span::key(key.clone())),
-            false => self.lock(now, txn, patience, key),
+        match mode {
+            LockMode::Shared => return self.lock_shared(now, txn, patience, &Span::key(key.clone())),
+            LockMode::Unlocked => return Acquired::Now,
+            LockMode::Guard => {
+                self.guard(txn, key);
+                return Acquired::Now;
+            }
+            LockMode::Exclusive if self.runs.holder(key, None).is_some_and(|(holder, _)| holder == txn) => {
+                return Acquired::Now;
+            }
+            _ => self.take_out_of_run(key),
+        }
+        // Whoever is in the queue of a free key waits for a span or a sharer, and that may be this transaction.
+        let is_first = self.goes_first(txn, key);
+        if self.blockers(key, txn, mode, if is_first { 0 } else { u64::MAX }).next().is_none() {
+            self.take(key, (txn, patience.age), mode);
+            return Acquired::Now;
+        }
+        self.arrivals += 1;
+        let (waiter, fate) = waiter(now, txn, patience, mode, if is_first { 0 } else { self.arrivals });
+        let lock = self.keys.entry(key.clone()).or_default();
+        lock.queue.insert(if is_first { 0 } else { lock.queue.len() }, waiter);
+        self.queued.insert(key.clone());
+        Acquired::Later(fate)
+    }
+
+    /// Gives a key of a run an entry of its own.
+    fn take_out_of_run(&mut self, key: &Bytes) {
+        let Some(holder) = self.runs.holder(key, None) else { return };
+        let excludes_key_shares = self.runs.excludes_key_shares(key);
+        self.runs.release_keys(holder.0, [key].into_iter());
+        self.keys.insert(key.clone(), KeyLock { holder: Some(holder), excludes_key_shares, ..KeyLock::default() });
+        self.owners.entry(holder.0).or_default().keys.insert(key.clone());
+    }
+
+    /// Records a lock that conflicts with none.
+    fn take(&mut self, key: &Bytes, (txn, age): (TxnId, u64), mode: LockMode) {
+        if mode == LockMode::Probe {
+            return;
+        }
+        let (lock, owner) = (self.keys.entry(key.clone()).or_default(), self.owners.entry(txn).or_default());
+        if mode == LockMode::KeyShare {
+            lock.sharers.insert(txn);
+            owner.key_shares.insert(key.clone());
+            return;
+        }
+        lock.excludes_key_shares = mode.excludes_key_shares() || (lock.holder.is_some() && lock.excludes_key_shares);
+        lock.holder = Some((txn, age));
+        owner.keys.insert(key.clone());
+        if mode == LockMode::Move {
+            self.moves.note(key, txn);
         }
     }
 
-    /// Somebody whom [`LockTable::lock_key`] would wait for.
-    pub(crate) fn in_the_way(&self, txn: TxnId, key: &Bytes, shared: bool) -> Option<TxnId> {
-        if shared {
-            return self.before_span(&Span::key(key.clone()), txn, u64::MAX).next();
+    /// Whether the transaction has a weaker lock on the key already, so that those in its queue may be waiting for it.
+    fn goes_first(&self, txn: TxnId, key: &Bytes) -> bool {
+        self.shares(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
+    }
+
+    /// Those whom a request of this arrival has to wait for. The key is in no run.
+    fn blockers<'a>(
+        &'a self,
+        key: &'a Bytes,
+        txn: TxnId,
+        mode: LockMode,
+        arrival: u64,
+    ) -> impl Iterator<Item = TxnId> + 'a {
+        let lock = self.keys.get(key);
+        let heeds_spans = mode.is_exclusive() && !lock.is_some_and(|lock| lock.is_held_by(txn));
+        let spans = heeds_spans.then(|| self.spans_before(key, txn, arrival));
+        lock.into_iter().flat_map(move |lock| lock.conflicts(txn, mode)).chain(spans.into_iter().flatten())
+    }
+
+    /// Locks all of these ascending keys as one run, if their range has no other locks. Returns whether it did.
+    pub(crate) fn lock_run(&mut self, txn: TxnId, age: u64, keys: &[Bytes], mode: LockMode) -> bool {
+        let Some(range) = Span::covering(keys).filter(|range| !is_system_key(&range.start)) else { return false };
+        let is_free = keys_in(&self.keys, &range).next().is_none()
+            && self.spans.iter().all(|lock| lock.txn == txn || !lock.span.overlaps(&range));
+        let is_locked = is_free && self.runs.add((txn, age), keys, mode.excludes_key_shares());
+        if is_locked {
+            self.owners.entry(txn).or_default();
+            keys.iter().take_while(|_| mode == LockMode::Move).for_each(|key| self.moves.note(key, txn));
         }
-        let is_first = self.shares(txn, key);
-        match self.holder(key) {
-            Some(holder) => Some(holder).filter(|holder| *holder != txn),
-            None => self.spans_before(key, txn, if is_first { 0 } else { u64::MAX }).next(),
+        is_locked
+    }
+
+    /// Somebody whom [`LockTable::lock_key`] would wait for.
+    pub(crate) fn in_the_way(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> Option<TxnId> {
+        match (mode, self.runs.holder(key, None)) {
+            (LockMode::Unlocked | LockMode::Guard, _) => None,
+            (LockMode::Shared, _) => self.before_span(&Span::key(key.clone()), txn, u64::MAX).next(),
+            (_, Some((holder, _))) => {
+                (holder != txn && (mode.is_exclusive() || self.runs.excludes_key_shares(key))).then_some(holder)
+            }
+            (_, None) => self.blockers(key, txn, mode, if self.goes_first(txn, key) { 0 } else { u64::MAX }).next(),
         }
     }
 
@@ -176,7 +247,7 @@ impl LockTable {
             self.spans.push(lock);
             return Acquired::Now;
         }
-        let (waiter, fate) = waiter(now, txn, patience, arrival);
+        let (waiter, fate) = waiter(now, txn, patience, LockMode::Shared, arrival);
         lock.waiting = Some(waiter);
         self.spans.push(lock);
         Acquired::Later(fate)
@@ -227,10 +298,11 @@ impl LockTable {
                 lock.holder = None;
             }
         }
+        self.drop_key_shares_and_guards(txn, owner.key_shares.iter(), owner.guards.iter());
         let spans: Vec<Span> = self.spans.iter().filter(|lock| lock.txn == txn).map(|lock| lock.span.clone()).collect();
         self.spans.retain(|lock| lock.txn != txn);
         self.forget_waiters(now, txn);
-        for key in &owner.keys {
+        for key in owner.keys.iter().chain(&owner.key_shares) {
             self.grant_key(now, key);
         }
         self.grant_in_spans(now, &spans);
@@ -262,8 +334,10 @@ impl LockTable {
         self.staged += self.runs.release_keys(txn, keys.clone()) as u64;
         for key in keys.filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
             if owner.keys.remove(key) {
-                self.keys.remove(key);
                 self.staged += 1;
+                if let Some(lock) = self.keys.remove(key).filter(|lock| !lock.sharers.is_empty()) {
+                    self.keys.insert(key.clone(), KeyLock { holder: None, ..lock });
+                }
             }
         }
     }
@@ -289,7 +363,7 @@ impl LockTable {
         };
         for key in &self.queued {
             for waiter in self.keys.get(key).into_iter().flat_map(|lock| &lock.queue) {
-                let holders = self.holder(key).into_iter().chain(self.spans_before(key, waiter.txn, waiter.arrival));
+                let holders = self.blockers(key, waiter.txn, waiter.mode, waiter.arrival);
                 holders.for_each(|holder| note(waiter, holder, key));
             }
         }
@@ -335,6 +409,8 @@ impl LockTable {
                 }
                 if stuck || now >= waiter.until {
                     // Whoever waited may have gone; then nobody needs to know.
+                    let sharer = || lock.sharers.iter().copied().find(|sharer| *sharer != waiter.txn);
+                    let holder = holder.filter(|holder| *holder != waiter.txn).or_else(sharer);
                     let _ = waiter.fate.send(Err(holder));
                     continue;
                 }
@@ -405,11 +481,6 @@ impl LockTable {
         self.grant_in_spans(now, &spans);
     }
 
-    /// Whether no shared span of another transaction keeps a key from being locked by a request of this arrival.
-    fn spans_allow(&self, key: &Bytes, txn: TxnId, arrival: u64) -> bool {
-        self.spans_before(key, txn, arrival).next().is_none()
-    }
-
     /// The owners of the spans that keep a key from being locked by a request of this arrival.
     fn spans_before<'a>(&'a self, key: &'a Bytes, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + 'a {
         let waits_for_it = move |lock: &SpanLock| {
@@ -429,46 +500,31 @@ impl LockTable {
         let of_others = keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
         let of_keys = of_others.flat_map(move |(key, lock)| {
             let earlier = lock.queue.iter().filter(move |waiter| waiter.txn != txn && waiter.arrival < arrival);
-            let earlier = earlier.filter(move |_| !self.shares(txn, key)).map(|waiter| waiter.txn);
+            let earlier = earlier.filter(move |waiter| waiter.mode.is_exclusive() && !self.goes_first(txn, key));
+            let earlier = earlier.map(|waiter| waiter.txn);
             lock.holder.map(|(holder, _)| holder).into_iter().chain(earlier)
         });
         of_keys.chain(self.runs.holders_in(span).map(|(holder, _)| holder).filter(move |holder| *holder != txn))
     }
 
-    /// Hands a free key to the first in its queue who still waits, and whom no span keeps out.
+    /// Grants the waiting requests for a key that nothing blocks any more, in the order of the queue. A transaction may
+    /// wait several times: a request is sent again when its connection broke, and a cancelled statement is repeated.
     fn grant_key(&mut self, now: Duration, key: &Bytes) {
-        while let Some(lock) = self.keys.get(key) {
-            if lock.queue.is_empty() {
-                self.queued.remove(key);
-            }
-            if lock.holder.is_some() {
-                return;
-            }
-            if lock.queue.is_empty() {
-                self.keys.remove(key);
-                return;
-            }
-            let Some(front) = lock.queue.iter().find(|waiter| self.spans_allow(key, waiter.txn, waiter.arrival)) else {
-                return;
-            };
-            let (txn, age) = (front.txn, front.age);
+        let is_free = |table: &Self, it: &Waiter| table.blockers(key, it.txn, it.mode, it.arrival).next().is_none();
+        while let Some(at) = self.keys.get(key).and_then(|lock| lock.queue.iter().position(|it| is_free(self, it))) {
             let lock = self.keys.get_mut(key).expect("it was there above");
-            // The same transaction may wait several times: a request is sent again when its connection broke, and a statement that was
-            // cancelled is repeated.
-            let (own, others): (VecDeque<_>, VecDeque<_>) = lock.queue.drain(..).partition(|waiter| waiter.txn == txn);
-            lock.queue = others;
-            for other in &mut lock.queue {
-                other.moved = now;
+            let Waiter { txn, age, mode, fate, .. } = lock.queue.remove(at).expect("it was found above");
+            if mode.is_exclusive() {
+                lock.queue.iter_mut().for_each(|other| other.moved = now);
             }
-            let waiting = own.into_iter().filter_map(|waiter| waiter.fate.send(Ok(())).ok()).count();
-            if waiting > 0 {
-                lock.holder = Some((txn, age));
-                if lock.queue.is_empty() {
-                    self.queued.remove(key);
-                }
-                self.owners.entry(txn).or_default().keys.insert(key.clone());
-                return;
+            if fate.send(Ok(())).is_ok() {
+                self.take(key, (txn, age), mode);
             }
+        }
+        let Some(lock) = self.keys.get(key).filter(|lock| lock.queue.is_empty()) else { return };
+        self.queued.remove(key);
+        if lock.is_unused() {
+            self.keys.remove(key);
         }
     }
 
@@ -505,11 +561,17 @@ fn patience_for(holder: Option<TxnId>, deadlock_timeout: Duration, decided: &dyn
     if holder.is_some_and(decided) { OUTCOME_PATIENCE.max(deadlock_timeout) } else { deadlock_timeout }
 }
 
-fn waiter(now: Duration, txn: TxnId, patience: &Patience, arrival: u64) -> (Waiter, oneshot::Receiver<Fate>) {
+fn waiter(
+    now: Duration,
+    txn: TxnId,
+    patience: &Patience,
+    mode: LockMode,
+    arrival: u64,
+) -> (Waiter, oneshot::Receiver<Fate>) {
     let (fate, receiver) = oneshot::channel();
     let until = now + Duration::from_millis(u64::from(patience.limit_ms));
     let holds_locks = patience.holds_locks;
-    (Waiter { txn, age: patience.age, arrival, holds_locks, until, moved: now, fate }, receiver)
+    (Waiter { txn, mode, age: patience.age, arrival, holds_locks, until, moved: now, fate }, receiver)
 }
 
 fn keys_in<'a>(
@@ -532,6 +594,12 @@ fn holders_in<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl LockTable {
+        fn lock(&mut self, now: Duration, txn: TxnId, patience: &Patience, key: &Bytes) -> Acquired {
+            self.lock_key(now, txn, patience, key, LockMode::Exclusive)
+        }
+    }
 
     const TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -674,13 +742,13 @@ mod tests {
     #[test]
     fn nobody_queues_behind_those_who_wait_for_it() {
         let (mut locks, patient) = (LockTable::default(), patience(1, false));
-        locks.lock_key(ms(0), TxnId(1), &patient, &k(), true);
+        locks.lock_key(ms(0), TxnId(1), &patient, &k(), LockMode::Shared);
         let mut writer = locks.lock(ms(0), TxnId(2), &patient, &k());
-        let mut reader = locks.lock_key(ms(0), TxnId(3), &patient, &k(), true);
+        let mut reader = locks.lock_key(ms(0), TxnId(3), &patient, &k(), LockMode::Shared);
         let waits: Vec<_> = locks.waits().iter().map(|wait| (wait.txn.0, wait.holder.0)).collect();
         assert_eq!(waits, [(2, 1), (3, 2)]);
-        assert_eq!(locks.in_the_way(TxnId(1), &k(), false), None);
-        assert_eq!(locks.in_the_way(TxnId(4), &k(), true), Some(TxnId(2)));
+        assert_eq!(locks.in_the_way(TxnId(1), &k(), LockMode::Exclusive), None);
+        assert_eq!(locks.in_the_way(TxnId(4), &k(), LockMode::Shared), Some(TxnId(2)));
         assert_eq!(fate(&mut locks.lock(ms(0), TxnId(1), &patient, &k())), Some(Ok(())), "it shared the key");
         let all = Span::range(Bytes::from_static(b"a"), Bytes::from_static(b"z"));
         let mut table = locks.lock_shared(ms(0), TxnId(4), &patient, &all);
@@ -688,6 +756,36 @@ mod tests {
         assert_eq!(fate(&mut locks.lock(ms(0), TxnId(1), &patient, &further)), Some(Ok(())), "the span waits for it");
         locks.release(ms(1), TxnId(1));
         assert_eq!((fate(&mut writer), fate(&mut reader), fate(&mut table)), (Some(Ok(())), None, None));
+    }
+
+    #[test]
+    fn the_four_row_lock_modes_conflict_as_in_postgresql() {
+        let modes = [LockMode::KeyShare, LockMode::Shared, LockMode::Exclusive, LockMode::Removal];
+        for (held, conflicts) in modes.into_iter().zip(["...x", "..xx", ".xxx", "xxxx"]) {
+            for (wanted, conflict) in modes.into_iter().zip(conflicts.chars()) {
+                let mut locks = LockTable::default();
+                locks.lock_key(ms(0), TxnId(1), &patience(1, false), &k(), held);
+                let mut second = locks.lock_key(ms(0), TxnId(2), &patience(2, false), &k(), wanted);
+                assert_eq!(locks.waits().len(), usize::from(conflict == 'x'), "{wanted:?} after {held:?}");
+                locks.release(ms(1), TxnId(1));
+                assert_eq!(fate(&mut second), Some(Ok(())), "{wanted:?} after {held:?}");
+                locks.release(ms(2), TxnId(2));
+                assert!(locks.keys.is_empty() && locks.owners.is_empty() && locks.queued.is_empty());
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_sharer_goes_before_the_removal_that_waits_for_it() {
+        for mode in [LockMode::Shared, LockMode::Exclusive, LockMode::Removal] {
+            let mut locks = LockTable::default();
+            locks.lock_key(ms(0), TxnId(1), &patience(1, false), &k(), LockMode::KeyShare);
+            let mut removal = locks.lock_key(ms(0), TxnId(2), &patience(2, false), &k(), LockMode::Removal);
+            let mut stronger = locks.lock_key(ms(0), TxnId(1), &patience(1, false), &k(), mode);
+            assert_eq!((fate(&mut stronger), fate(&mut removal)), (Some(Ok(())), None), "{mode:?}");
+            locks.release(ms(1), TxnId(1));
+            assert_eq!(fate(&mut removal), Some(Ok(())));
+        }
     }
 
     #[test]

@@ -54,7 +54,8 @@ use crate::apply::{Applier, Effect};
 use crate::clock::{Clock, Timestamp};
 use crate::failpoint::breaks;
 use crate::protocol::{
-    Failure, LogIndex, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId, Voucher,
+    Failure, LockClaims, LockMode, LogIndex, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId,
+    Voucher,
 };
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
@@ -199,6 +200,8 @@ pub struct Breaks {
     pub search_intents: bool,
     /// Say that any replica has the system's rows as they are at a lock's snapshot (rule 7).
     pub system_index: bool,
+    /// Commit although a guard or a key share was lost (rule 31).
+    pub tenure: bool,
 }
 
 impl Breaks {
@@ -505,18 +508,25 @@ impl ReplicaSet {
             Operation::Cut { term, freeze, at } => Box::pin(self.cut(term, freeze, at)).await,
             Operation::Lock { patience, keys } => Box::pin(self.lock_keys(patience, keys)).await,
             Operation::LockRows(request) => Box::pin(self.lock_rows(&request)).await,
-            Operation::LockScanned(request) => Box::pin(self.lock_scanned(&request)).await.map(Reply::Unchanged),
+            Operation::LockScanned(request) => {
+                Box::pin(self.lock_scanned(&request, LockMode::Exclusive)).await.map(Reply::Unchanged)
+            }
+            Operation::LockScannedForRemoval(request) => {
+                Box::pin(self.lock_scanned(&request, LockMode::Removal)).await.map(Reply::Unchanged)
+            }
+            Operation::LockKeys(request) => Box::pin(self.lock_with_options(&request.0, &request.1, asked(true))).await,
+            Operation::ReleaseLocks(txn, release) => self.release_locks(txn, &release),
             Operation::Waits => Ok(Reply::Waits(self.waits(&*self.leading_state()?))),
             Operation::Silence { instance } => self.silence(instance).map(Reply::Silence),
             Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,
             Operation::Unlock { txn } => self.unlock(txn).await,
             Operation::UnlockKeys { txn, keys } => self.unlock_keys(txn, &keys),
-            Operation::Commit { term, txn, snapshot, reads, writes } => {
-                Box::pin(self.commit(commit::Part { term, txn, sent, snapshot, reads, writes, prepare: None })).await
+            commit @ (Operation::Commit { .. } | Operation::Prepare { .. }) => {
+                Box::pin(self.commit(commit, LockClaims::default(), sent)).await
             }
-            Operation::Prepare { term, txn, snapshot, reads, writes, staged, participants } => {
-                let prepare = Some(commit::PrepareWith { staged, participants });
-                Box::pin(self.commit(commit::Part { term, txn, sent, snapshot, reads, writes, prepare })).await
+            Operation::Claiming(claiming) => {
+                let (locks, commit) = *claiming;
+                Box::pin(self.commit(commit, locks, sent)).await
             }
             Operation::Stage { term, txn, batch, writes } => Box::pin(self.stage(term, txn, sent, batch, writes)).await,
             Operation::Backfill(request) => Box::pin(self.backfill(&request)).await,

@@ -88,6 +88,8 @@ pub(crate) struct Prepared {
     pub(crate) participants: Vec<SetId>,
     /// Its staged writes lie in this span.
     pub(crate) staged: Option<Span>,
+    /// The keys that it holds in [`crate::protocol::LockMode::KeyShare`], under any leader.
+    key_shares: Vec<Bytes>,
     /// See [`decided::may_hand_on`].
     pub(crate) may_hand_on: bool,
     /// This element has proposed its outcome.
@@ -239,12 +241,14 @@ impl State {
         self.intents.add(txn, record.at, keys, &record.reads);
         let staged = staged.map(|staged| Span::range(staged.first, crate::apply::next_key(&staged.last)));
         let participants = record.participants.clone();
+        let key_shares = record.reads.iter().filter(|span| span.is_key_share());
         self.prepared.insert(
             txn,
             Prepared {
                 at: record.at,
                 participants,
                 staged,
+                key_shares: key_shares.map(|span| Bytes::copy_from_slice(&span.start)).collect(),
                 may_hand_on: decided::may_hand_on(record),
                 is_decided: false,
                 since: now,
@@ -347,6 +351,10 @@ impl State {
         // Above everything the log says and everything an earlier leader has promised.
         let last = if breaks.horizon { self.logged } else { self.logged.max(self.horizon) };
         clock.merge(last);
+        let mut locks = LockTable::default();
+        for (txn, prepared) in &self.prepared {
+            prepared.key_shares.iter().for_each(|key| locks.grant_key_share(*txn, key));
+        }
         self.leader = Some(Leader {
             term,
             last,
@@ -355,7 +363,7 @@ impl State {
             flight_staged: BTreeMap::new(),
             staged_flight: BTreeMap::new(),
             closing: BTreeSet::new(),
-            locks: LockTable::default(),
+            locks,
             decided: BTreeMap::new(),
             admission: Admission::default(),
             fences: Fences::default(),

@@ -263,8 +263,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Waits until nobody else is about to write into the spans, or to commit on the ground of a system key among them; for those who hold locks on
-    /// them, so nobody new comes.
+    /// Waits until nobody else is about to write into the spans, or to commit on the ground of a system key or a
+    /// guarded key among them; for those who hold locks on them, so nobody new comes.
     pub(super) async fn wait_for_writers(
         &self,
         txn: TxnId,
@@ -282,7 +282,7 @@ impl ReplicaSet {
                 let own: Vec<&Bytes> = spans
                     .iter()
                     .map(|span| &span.start)
-                    .filter(|key| is_system_key(key) && locks.holder(key) == Some(txn))
+                    .filter(|key| (is_system_key(key) && locks.holder(key) == Some(txn)) || locks.guards(txn, key))
                     .collect();
                 let in_the_way = |claims: &Claims| {
                     spans
@@ -343,6 +343,9 @@ fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
             {
                 return Some(conflict(span.start.clone(), holder));
             }
+            if let Some((key, holder)) = leader.locks.guard_in(span, txn) {
+                return Some(conflict(key, holder));
+            }
             if let Some(owned) = leader.flight_claims.writer_in(span, except) {
                 return Some(conflict(owned.key, owned.txn));
             }
@@ -360,7 +363,9 @@ fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
         let mut batches = leader.flight_staged.iter().filter(|(other, _)| **other != txn);
         let stager = batches.find(|(_, batch)| batch.binary_search_by_key(&key, |write| &write.key).is_ok());
         let fence = || if claim.purpose == Purpose::Staging { None } else { leader.fences.forbids(key, txn) };
-        if let Some(by) = stager.map(|(other, _)| *other).or_else(|| leader.locks.forbids(key, txn)).or_else(fence) {
+        let sharer = || if write.value.is_none() { leader.locks.forbids_removal(key, txn) } else { None };
+        let locker = || leader.locks.forbids(key, txn).or_else(sharer);
+        if let Some(by) = stager.map(|(other, _)| *other).or_else(locker).or_else(fence) {
             return Some(conflict(key.clone(), by));
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Patience, TxnId};
+use super::{LogIndex, Operation, Patience, Term, TxnId};
 use crate::clock::Timestamp;
 
 /// Asks for locks on keys, and for their newest values. Who asks so never gives way to an older holder: it looks for deadlocks itself.
@@ -37,16 +37,110 @@ pub struct LockScanned {
     pub snapshot: Timestamp,
 }
 
-/// How a key is held.
+/// How a key is held. The modes after [`LockMode::Unlocked`] need feature level 4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockMode {
-    /// By one transaction alone.
+    /// Against all other writers and [`LockMode::Shared`]. SQL's FOR NO KEY UPDATE.
     #[default]
     Exclusive,
     /// Against writers.
     Shared,
     /// Not at all: only its newest version is wanted.
     Unlocked,
+    /// As [`LockMode::Exclusive`], and against [`LockMode::KeyShare`] too. SQL's FOR UPDATE.
+    Removal,
+    /// As [`LockMode::Removal`], for a row that gets another key. Those who then find it gone are told so.
+    Move,
+    /// Against [`LockMode::Removal`] and deletion. The row may change meanwhile, so it does not join the read set.
+    KeyShare,
+    /// Not at all: the request waits as for [`LockMode::KeyShare`], and reads the newest version.
+    Probe,
+    /// Against commits that have read the key (rule 31, guards). It waits only for those in progress.
+    Guard,
+}
+
+impl LockMode {
+    /// Whether no other transaction can hold the key for writing at the same time.
+    pub fn is_exclusive(self) -> bool {
+        matches!(self, LockMode::Exclusive) || self.excludes_key_shares()
+    }
+
+    /// Whether it conflicts with [`LockMode::KeyShare`].
+    pub fn excludes_key_shares(self) -> bool {
+        matches!(self, LockMode::Removal | LockMode::Move)
+    }
+}
+
+/// The additions to a [`LockRequest`] from feature level 4 on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockOptions {
+    /// Keys without a row are neither waited for nor kept locked.
+    pub only_rows: bool,
+    /// If not empty, these keys are read once the locks are held, and the response has their rows instead.
+    pub reads: Vec<Bytes>,
+}
+
+impl LockOptions {
+    /// Whether the response may hold rows that no commit validates, and so needs a leadership check.
+    pub fn may_need_proof(&self, mode: LockMode) -> bool {
+        self.only_rows || (self.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe))
+    }
+}
+
+/// The response to [`Operation::LockKeys`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockedKeys {
+    /// A safe snapshot at which the rows are the newest.
+    pub snapshot: Timestamp,
+    /// What a replica must have applied to read at it; may be [`super::UNSETTLED`].
+    pub index: LogIndex,
+    /// So much is enough to read system keys at it.
+    pub system_index: LogIndex,
+    /// `None` for a key that was passed over.
+    pub rows: Vec<Option<LockedRow>>,
+    /// The positions of the rows whose deletion was a [move](LockMode::Move), as far as the leader remembers.
+    pub moved: Vec<u32>,
+    /// `None` if the transaction holds no lock here.
+    pub tenure: Option<Tenure>,
+}
+
+/// Identifies an unbroken period in which a leader has kept a transaction's locks. A transaction that loses its locks
+/// and takes new ones gets another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenure {
+    /// The leader's term.
+    pub term: Term,
+    /// Unique in the term.
+    pub number: u64,
+}
+
+/// The locks that a commit relies on, because its read set does not cover them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockClaims {
+    /// The transaction's locks must have lasted since they were granted.
+    pub tenure: Option<Tenure>,
+    /// The commit takes these keys in [`LockMode::KeyShare`] unless it holds them, and is refused if it cannot.
+    pub key_shares: Vec<Bytes>,
+}
+
+impl LockClaims {
+    /// A commit or prepare that relies on these locks.
+    pub fn attach(&self, commit: Operation) -> Operation {
+        if *self == LockClaims::default() { commit } else { Operation::Claiming(Box::new((self.clone(), commit))) }
+    }
+}
+
+/// Locks that a transaction gives up before its end. Its waiting requests for them end too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockRelease {
+    /// Rises within the transaction, so that a late copy cannot release a lock that was taken again.
+    pub number: u64,
+    /// Keys that are held exclusively or in [`LockMode::Shared`].
+    pub keys: Vec<Bytes>,
+    /// Keys in [`LockMode::KeyShare`].
+    pub key_shares: Vec<Bytes>,
+    /// Keys in [`LockMode::Guard`].
+    pub guards: Vec<Bytes>,
 }
 
 /// The newest version of a locked key. All is zero if it was never written, or too long ago to be known.

@@ -54,7 +54,7 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
 
 /// Locks the keys one by one, like pipelined statements, after the free ones were locked ahead.
 async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key>, TxnError> {
-    session.txn.lock_ahead(&Vec::from_iter(keys.iter().map(|key| place(*key)))).await?;
+    session.txn.lock_ahead(&Vec::from_iter(keys.iter().map(|key| place(*key))), LockMode::Exclusive).await?;
     for key in &keys {
         let (set, bytes) = place(*key);
         let locked = session.txn.lock_sets(&[(set, vec![bytes])], LockMode::Exclusive, IfHeld::Wait).await?;
@@ -81,7 +81,7 @@ async fn lock_scanned(session: &mut Session, mut view: Option<View>) -> Result<V
         // The transaction's snapshot may be above or below the view's.
         session.txn.catch_up(set).await?;
     }
-    if !session.txn.lock_scanned(view.as_ref(), set, &bytes).await? {
+    if !session.txn.lock_scanned(view.as_ref(), set, &bytes, LockMode::Exclusive).await? {
         return Ok(Vec::new());
     }
     keys.iter().zip(values).for_each(|(key, value)| session.saw(*key, writer_of(value.as_ref())));

@@ -112,18 +112,13 @@ async fn repeatable_read(
 /// Locks a key in some way, and mostly writes it. Gives what others had left there, unless that was a deletion, which may be forgotten.
 async fn change(session: &mut Session, key: Key, seen_in: Option<&View>) -> Result<Option<Value>, TxnError> {
     let (rng, (set, bytes)) = (Arc::clone(&session.world.rng), place(key));
-    let mode = *rng.pick(&[
-        LockMode::Shared,
-        LockMode::Unlocked,
-        LockMode::Exclusive,
-        LockMode::Exclusive,
-        LockMode::Exclusive,
-    ]);
-    let how = Locking { mode, skip: mode != LockMode::Unlocked && rng.chance(20), seen_in };
+    let mode =
+        *rng.pick(&[LockMode::Shared, LockMode::Unlocked, LockMode::Exclusive, LockMode::Removal, LockMode::Move]);
+    let how = Locking { mode, skip: mode != LockMode::Unlocked && rng.chance(20), seen_in, only_rows: false };
     let Some(Locked::Value(value)) = session.txn.lock(set, &[bytes], how).await?.pop() else { return Ok(None) };
     let (value, is_own) = (writer_of(value.as_ref()), own(session, key).is_some());
     session.saw(key, value);
-    if mode == LockMode::Exclusive && rng.chance(80) {
+    if mode.is_exclusive() && rng.chance(80) {
         session.write(key, false).await?;
     }
     Ok((!is_own && value.is_some()).then_some(value))

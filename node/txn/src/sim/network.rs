@@ -89,7 +89,7 @@ impl Rule {
 }
 
 fn kind(operation: &Operation) -> String {
-    let text = format!("{operation:?}").to_lowercase();
+    let text = format!("{:?}", operation.without_claims()).to_lowercase();
     text.chars().take_while(|c| c.is_alphanumeric()).collect()
 }
 
@@ -225,6 +225,9 @@ fn may_come_twice(operation: &Operation) -> bool {
             | Operation::LockScanned(_)
             | Operation::Unlock { .. }
             | Operation::UnlockKeys { .. }
+            | Operation::LockKeys(_)
+            | Operation::ReleaseLocks(..)
+            | Operation::Claiming(_)
     )
 }
 
@@ -285,7 +288,7 @@ impl Sets for Port {
             return Err(CallError::Unavailable(set));
         }
         let fate = net.fate(set, &request.operation);
-        if matches!(request.operation, Operation::Commit { .. } | Operation::Prepare { .. }) {
+        if matches!(request.operation.without_claims(), Operation::Commit { .. } | Operation::Prepare { .. }) {
             net.orders.lock().last = Some((set, request.clone()));
         }
         if matches!(fate, Some(Fate::RequestLost)) {

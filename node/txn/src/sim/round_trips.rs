@@ -17,7 +17,9 @@ use super::rng::Rng;
 use super::script::{REPLICAS, drive};
 use super::world::{Disk, Offset, SimTime};
 use crate::clock::Clock;
-use crate::coordinator::{Config, Coordinator, IfHeld, Options, ScanRange, SetReads, Transaction, TxnError, View};
+use crate::coordinator::{
+    Config, Coordinator, IfHeld, KeyCheck, Options, ScanRange, SetReads, Transaction, TxnError, View,
+};
 use crate::element;
 use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
 use crate::traits::{CallError, LocalReads, Sets};
@@ -186,6 +188,12 @@ fn statements_by_key() {
             write(txn, &[1, 2]).await
         });
         assert_eq!(block.await, (4, 5), "read, insert, update");
+        let child = grid.cost(async |txn| {
+            let check = |set| KeyCheck { set, rows: vec![key()], reads: vec![Bytes::from("anchor")] };
+            txn.check_keys(&[check(1), check(2)]).await?;
+            write(txn, &[3]).await
+        });
+        assert_eq!(child.await, (2, 5), "children of two parents");
     });
 }
 
@@ -245,7 +253,7 @@ fn pipelined_statements_lock_64_rows_in_one_round_trip() {
         for (statements, rounds) in [(10, 1), (64, 1), (600, 10)] {
             let updates = grid.cost(async |txn| {
                 for keys in pipeline(statements).chunks(64) {
-                    assert_eq!(txn.lock_ahead(keys).await?, keys.len());
+                    assert_eq!(txn.lock_ahead(keys, LockMode::Exclusive).await?, keys.len());
                     for key in keys {
                         lock_one(txn, key, IfHeld::Wait).await?;
                         txn.put(key.0, key.1.clone(), Some(Bytes::from("value")), false).await?;
@@ -268,7 +276,7 @@ fn rows_behind_a_held_row_are_not_kept_and_earlier_locks_are_not_lost() {
         lock_one(&mut holder, &keys[4], IfHeld::Wait).await.unwrap();
         lock_one(&mut pipelined, &keys[6], IfHeld::Wait).await.unwrap();
         pipelined.lock_sets(&[(keys[8].0, vec![keys[8].1.clone()])], LockMode::Shared, IfHeld::Wait).await.unwrap();
-        assert_eq!(pipelined.lock_ahead(&keys).await.unwrap(), 4);
+        assert_eq!(pipelined.lock_ahead(&keys, LockMode::Exclusive).await.unwrap(), 4);
         let mut free = Vec::new();
         for (number, key) in keys.iter().enumerate() {
             free.extend(lock_one(&mut begin(), key, IfHeld::Abort).await.is_ok().then_some(number));

@@ -3,10 +3,14 @@
 //!
 //! Commands (`T:` is any transaction's name, keys are `A1`, `B2`, …):
 //!
-//!     T: begin [gateway=2] [locks|queues]  T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
+//!     T: begin [gateway=2] [locks|queues|weak]  T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
 //!     T: put KEY=VALUE…                 T: insert KEY=VALUE T: delete KEY…
 //!     T: ranges PREFIX… [reverse] [rows=N]   one multi-range scan; `all` is all keys of A and B
 //!     T: lock-sets KEY… [abort]         one call for all sets; `abort` instead of waiting
+//!     T: for-update KEY…                T: for-key-share KEY…                   keys without a row are not locked
+//!     T: check ROW ENTRY                holds ROW against removal, and reads ENTRY    T: guard KEY
+//!     T: rely-on KEY                    the commit needs the for-update locks in the set of KEY to have lasted
+//!     T: back-and-unlock N              for a `weak` transaction
 //!     T: counters                       its reads since the last such command
 //!     T: savepoint N                    T: release N        T: back N           to savepoint N
 //!     T: view-then-lock KEY KEY         as REPEATABLE READ does without a cut, a second apart
@@ -195,12 +199,15 @@ impl Script {
             args.reject_rest()?;
             let options = Options {
                 shared_locks: manner == Some("locks"),
-                queues: manner == Some("queues"),
-                batches: manner == Some("queues"),
+                queues: matches!(manner, Some("queues" | "weak")),
+                batches: matches!(manner, Some("queues" | "weak")),
                 ..Options::default()
             };
             let _guard = self.runtime.enter();
-            let txn = self.gateways[gateway - 1].1.begin(options);
+            let mut txn = self.gateways[gateway - 1].1.begin(options);
+            if manner == Some("weak") {
+                txn.scope_reads_to_savepoints();
+            }
             self.sessions.insert(name.to_owned(), Session { gateway, state: Doing::Nothing(Box::new(txn)) });
             return Ok(String::new());
         }
@@ -479,6 +486,7 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("rule17_leader", Broken { false_proofs: true, ..Broken::default() }),
         ("rule17_late", element(|b| b.thawed = true)),
         ("rule17_prepared", element(|b| b.wait_intents = true)),
+        ("rule31_guards", element(|b| b.tenure = true)),
         ("doubt_gateway", element(|b| b.refusal = true)),
         ("doubt_gateway", coordinator(|b| b.early_ack = true)),
     ];

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use goldenscript::Command;
 
 use crate::clock::Timestamp;
-use crate::coordinator::{IfHeld, Locked, Locking, RangeMerge, ScanRange, Transaction, TxnError};
+use crate::coordinator::{IfHeld, KeyCheck, Locked, Locking, RangeMerge, ScanRange, Transaction, TxnError};
 use crate::protocol::{LockMode, SetId};
 
 /// What comes of a step. Without the transaction: it has ended.
@@ -22,6 +22,11 @@ pub(super) enum Step {
     Get(Vec<String>),
     Lock(Vec<String>),
     LockSets { keys: Vec<String>, if_held: IfHeld },
+    LockRows { keys: Vec<String>, mode: LockMode },
+    Check([String; 2]),
+    Guard(String),
+    RelyOn(String),
+    Unlock(u64),
     ViewThenLock([String; 2]),
     Scan { set: SetId, reverse: bool, rows: u32 },
     Ranges { ranges: Vec<String>, reverse: bool, rows: u32 },
@@ -47,6 +52,12 @@ impl Step {
                 if_held: if words.contains(&"abort".to_owned()) { IfHeld::Abort } else { IfHeld::Wait },
                 keys: words.into_iter().filter(|word| word != "abort").collect(),
             },
+            "for-update" => Step::LockRows { keys: words, mode: LockMode::Removal },
+            "for-key-share" => Step::LockRows { keys: words, mode: LockMode::KeyShare },
+            "check" => Step::Check(words.try_into().map_err(|_| "which row and which entry?")?),
+            "rely-on" => Step::RelyOn(words.first().ok_or("which key?")?.clone()),
+            "guard" => Step::Guard(words.first().ok_or("which key?")?.clone()),
+            "back-and-unlock" => Step::Unlock(words.first().ok_or("which number?")?.parse()?),
             "view-then-lock" => Step::ViewThenLock(words.try_into().map_err(|_| "which two keys?")?),
             "scan" => Step::Scan {
                 set: number_of(words.first().ok_or("which set?")?)?,
@@ -113,6 +124,26 @@ impl Step {
                 let batch: Vec<_> = keys.chunk_by(|a, b| set_of(a) == set_of(b)).map(of_set).collect();
                 let values = txn.lock_sets(&batch, LockMode::Exclusive, if_held).await?.values;
                 text.extend(keys.iter().zip(values.iter().flatten()).map(|(key, value)| row(key, value.as_ref())));
+            }
+            Step::LockRows { keys, mode } => {
+                for key in keys {
+                    let how = Locking { mode, only_rows: true, ..Locking::default() };
+                    if let [Locked::Value(value)] = &txn.lock(set_of(&key), &[Bytes::from(key.clone())], how).await?[..]
+                    {
+                        text.push(row(&key, value.as_ref()));
+                    }
+                }
+            }
+            Step::Check([parent, entry]) => {
+                let check =
+                    KeyCheck { set: set_of(&parent), rows: vec![parent.into()], reads: vec![entry.clone().into()] };
+                text.push(row(&entry, txn.check_keys(&[check]).await?[0][0].as_ref()));
+            }
+            Step::RelyOn(key) => txn.rely_on_removal_locks(set_of(&key)),
+            Step::Guard(key) => txn.guard(&[(set_of(&key), vec![key.into()])]).await?,
+            Step::Unlock(number) => {
+                txn.roll_back_to(number)?;
+                txn.unlock_since_savepoint().await?;
             }
             Step::ViewThenLock([seen, locked]) => {
                 let mut view = txn.view();

@@ -155,6 +155,12 @@ pub(super) static KNOWN: &[Known] = &[
         Kind::Word(&["postgresql", "rust"]),
         "The syntax of regular expressions in statements. Stored definitions ignore it.",
     ),
+    known(
+        "quorate.row_locks",
+        "postgresql",
+        Kind::Word(&["postgresql", "strict"]),
+        "With strict, FOR KEY SHARE blocks updates, and ROLLBACK TO keeps row locks.",
+    ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),
     known(

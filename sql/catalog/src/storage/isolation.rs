@@ -14,6 +14,8 @@ pub enum ReadMode {
     Client,
     /// Keys that have to be free. As `Snapshot`, but locked where the transaction should wait for a rival rather than lose to it.
     Claim,
+    /// As `Claim`, for unique keys that the transaction has just removed.
+    Vacate,
     /// Lock the keys at their leaders first and read the newest values. At REPEATABLE READ one that is newer than the snapshot is 40001.
     Lock(RowLock),
 }
@@ -23,18 +25,69 @@ impl ReadMode {
     pub const EXCLUSIVE: ReadMode = ReadMode::Lock(RowLock::EXCLUSIVE);
 }
 
+/// PostgreSQL's row lock modes, the weakest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LockStrength {
+    /// Against [`LockStrength::Update`].
+    KeyShare,
+    /// Against writers.
+    Share,
+    /// Against all but [`LockStrength::KeyShare`]. An UPDATE takes it.
+    NoKeyUpdate,
+    /// Against all. A DELETE takes it, and so does a change of a referenced key.
+    Update,
+    /// As [`LockStrength::Update`], for a row that gets another primary key.
+    Move,
+}
+
+impl LockStrength {
+    /// The locking clause that asks for it.
+    pub fn clause(self) -> &'static str {
+        match self {
+            LockStrength::KeyShare => "FOR KEY SHARE",
+            LockStrength::Share => "FOR SHARE",
+            LockStrength::NoKeyUpdate => "FOR NO KEY UPDATE",
+            LockStrength::Update | LockStrength::Move => "FOR UPDATE",
+        }
+    }
+}
+
 /// How rows are locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowLock {
-    /// Only against writers.
-    pub shared: bool,
+    /// The mode.
+    pub strength: LockStrength,
     /// What becomes of a row that another transaction holds.
     pub if_locked: IfLocked,
+    /// Below SERIALIZABLE, a key without a row need not be waited for or locked.
+    pub only_rows: bool,
+    /// A locking clause asks for it.
+    pub is_explicit: bool,
 }
 
 impl RowLock {
-    /// As UPDATE locks.
-    pub const EXCLUSIVE: RowLock = RowLock { shared: false, if_locked: IfLocked::Wait };
+    /// For a key that is about to be written, whether or not it has a row.
+    pub const EXCLUSIVE: RowLock = RowLock {
+        strength: LockStrength::NoKeyUpdate,
+        if_locked: IfLocked::Wait,
+        only_rows: false,
+        is_explicit: false,
+    };
+
+    /// For rows that a statement has named or found.
+    pub const fn of_rows(strength: LockStrength) -> RowLock {
+        RowLock { strength, if_locked: IfLocked::Wait, only_rows: true, is_explicit: false }
+    }
+
+    /// As UPDATE or DELETE locks its rows.
+    pub const fn for_change(deletes: bool) -> RowLock {
+        RowLock::of_rows(if deletes { LockStrength::Update } else { LockStrength::NoKeyUpdate })
+    }
+
+    /// Whether several transactions can hold it at once.
+    pub fn is_shared(self) -> bool {
+        self.strength <= LockStrength::Share
+    }
 }
 
 /// What becomes of a row that another transaction holds. Where a query says several, the last of these counts.
@@ -61,6 +114,8 @@ pub struct StatementOptions {
     pub repeated: bool,
     /// It only locks tables, and does not fix the moment that a transaction sees.
     pub locks_tables: bool,
+    /// `quorate.row_locks` is `strict`.
+    pub strict_locks: bool,
 }
 
 /// The moment that a statement under way sees; only its transaction can look into it.

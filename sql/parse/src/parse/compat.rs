@@ -17,6 +17,16 @@ pub fn is_variadic_marker(name: &sqlparser::ast::Ident) -> bool {
     name.quote_style.is_none() && name.value == VARIADIC
 }
 
+/// Whether a locking clause is FOR NO KEY UPDATE or FOR KEY SHARE, and the names after its OF, if it has any.
+pub fn split_lock_clause(clause: &sqlparser::ast::LockClause) -> (bool, Option<&[sqlparser::ast::ObjectNamePart]>) {
+    match clause.of.as_ref().map(|names| &names.0[..]) {
+        Some([first, names @ ..]) if first.as_ident().is_some_and(|name| name.value.is_empty()) => {
+            (true, Some(names).filter(|names| !names.is_empty()))
+        }
+        names => (false, names),
+    }
+}
+
 fn is_variadic(token: &TokenWithSpan) -> bool {
     matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(VARIADIC))
 }
@@ -39,13 +49,24 @@ fn takes_row(token: &Token) -> bool {
 /// Appends the next token of a statement, rewriting it or the tokens before it.
 pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
     strings::settle(&mut token, tokens);
-    match keyword(&token) {
-        // We have no weaker row locks: FOR NO KEY UPDATE is FOR UPDATE, and FOR KEY SHARE is FOR SHARE.
-        Keyword::UPDATE if ends_with(tokens, &[Keyword::FOR, Keyword::NO, Keyword::KEY]) => {
-            tokens.truncate(tokens.len() - 2);
-        }
-        Keyword::SHARE if ends_with(tokens, &[Keyword::FOR, Keyword::KEY]) => tokens.truncate(tokens.len() - 1),
-        _ => {}
+    let weaker: &[Keyword] = match keyword(&token) {
+        Keyword::UPDATE => &[Keyword::FOR, Keyword::NO, Keyword::KEY],
+        Keyword::SHARE => &[Keyword::FOR, Keyword::KEY],
+        _ => &[],
+    };
+    // `FOR NO KEY UPDATE OF a` becomes `FOR UPDATE OF "".a`, and likewise `FOR KEY SHARE`.
+    if !weaker.is_empty() && ends_with(tokens, weaker) {
+        tokens.truncate(tokens.len() + 1 - weaker.len());
+        let added =
+            [Token::make_keyword("OF"), Token::make_word("", Some('"'))].map(|it| TokenWithSpan::new(it, token.span));
+        tokens.push(token);
+        return tokens.extend(added);
+    }
+    if keyword(&token) == Keyword::OF
+        && matches!(tokens.last(), Some(TokenWithSpan { token: Token::Word(word), .. }) if word.value.is_empty())
+        && ends_with_locked_names(tokens)
+    {
+        token.token = Token::Period;
     }
     let span = token.span;
     match (&tokens[..], &token.token) {
@@ -201,8 +222,8 @@ mod tests {
     #[test]
     fn each_rewrite_is_right_and_still_needed() {
         for (written, meant) in [
-            ("SELECT a FROM t FOR NO KEY UPDATE", "SELECT a FROM t FOR UPDATE"),
-            ("SELECT a FROM t FOR KEY SHARE", "SELECT a FROM t FOR SHARE"),
+            ("SELECT a FROM t FOR NO KEY UPDATE", r#"SELECT a FROM t FOR UPDATE OF """#),
+            ("SELECT a FROM t, u FOR KEY SHARE OF t, u", r#"SELECT a FROM t, u FOR SHARE OF "".t.u"#),
             ("SELECT a FROM t, u FOR UPDATE OF t, u", "SELECT a FROM t, u FOR UPDATE OF t.u"),
             ("SELECT (a).*, (b)[1].*", r#"SELECT (a)."*", (b)[1]."*""#),
             ("SELECT f(1, variadic a)", "SELECT f(1, VARIADIC => a)"),

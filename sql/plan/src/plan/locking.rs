@@ -16,9 +16,9 @@ use super::relational::Node;
 use super::select::{SelectPlan, Source};
 use crate::answer::Column;
 use crate::error::{Error, SqlState};
-use crate::parse::fold;
 use crate::parse::privileges::Privileges;
-use crate::storage::{IfLocked, RowLock};
+use crate::parse::{fold, split_lock_clause};
+use crate::storage::{IfLocked, LockStrength, RowLock};
 use crate::types::Type;
 
 /// The rows of a query, once the stored rows that they were made of are locked.
@@ -47,6 +47,18 @@ fn refused(message: String) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
 
+/// The mode of a locking clause, and the names after its OF, if it has any.
+pub(super) fn strength_and_names(clause: &ast::LockClause) -> (LockStrength, Option<&[ast::ObjectNamePart]>) {
+    let (is_weaker, names) = split_lock_clause(clause);
+    let strength = match (clause.lock_type, is_weaker) {
+        (ast::LockType::Share, true) => LockStrength::KeyShare,
+        (ast::LockType::Share, false) => LockStrength::Share,
+        (ast::LockType::Update, true) => LockStrength::NoKeyUpdate,
+        (ast::LockType::Update, false) => LockStrength::Update,
+    };
+    (strength, names)
+}
+
 impl Binder<'_> {
     /// The relations that a query locks, by their places in FROM. `condensed`: its rows do not stand for stored ones.
     pub(super) fn locks(
@@ -58,8 +70,8 @@ impl Binder<'_> {
     ) -> Result<Vec<(usize, RowLock)>, Error> {
         let mut locks: Vec<(usize, RowLock)> = Vec::new();
         for clause in &query.locks {
-            let shared = clause.lock_type == ast::LockType::Share;
-            let words = if shared { "FOR SHARE" } else { "FOR UPDATE" };
+            let (strength, names) = strength_and_names(clause);
+            let words = strength.clause();
             if condensed {
                 return Err(refused(format!("{words} is not allowed with GROUP BY, aggregate functions or DISTINCT")));
             }
@@ -71,7 +83,7 @@ impl Binder<'_> {
                 Some(ast::NonBlock::SkipLocked) => IfLocked::Skip,
                 Some(ast::NonBlock::Nowait) => IfLocked::Fail,
             };
-            for relation in self.relations_of(clause, words)? {
+            for relation in self.relations_of(names, words)? {
                 match &sources[relation] {
                     Source::Table(access) => self.need_columns(&access.table, Privileges::UPDATE, &[]),
                     Source::Virtual(..) => return Err(refused(format!("{words} cannot be applied to a system table"))),
@@ -79,7 +91,7 @@ impl Binder<'_> {
                         let hint = "Put it into the subquery, or name the tables to lock with OF.";
                         return Err(Error::unsupported(format_args!("{words} of a subquery"), hint));
                     }
-                    _ if clause.of.is_some() => {
+                    _ if names.is_some() => {
                         return Err(refused(format!("{words} cannot be applied to a function or a WITH query")));
                     }
                     _ => continue,
@@ -89,9 +101,11 @@ impl Binder<'_> {
                 }
                 match locks.iter_mut().find(|(known, _)| *known == relation) {
                     Some((_, lock)) => {
-                        (lock.shared, lock.if_locked) = (lock.shared && shared, lock.if_locked.max(if_locked))
+                        (lock.strength, lock.if_locked) = (lock.strength.max(strength), lock.if_locked.max(if_locked))
                     }
-                    None => locks.push((relation, RowLock { shared, if_locked })),
+                    None => {
+                        locks.push((relation, RowLock { if_locked, is_explicit: true, ..RowLock::of_rows(strength) }))
+                    }
                 }
             }
         }
@@ -100,8 +114,8 @@ impl Binder<'_> {
     }
 
     /// The parser has made one name of those behind OF.
-    fn relations_of(&self, clause: &ast::LockClause, words: &str) -> Result<Vec<usize>, Error> {
-        let Some(names) = &clause.of else { return Ok((0..self.level.relations.len()).collect()) };
+    fn relations_of(&self, names: Option<&[ast::ObjectNamePart]>, words: &str) -> Result<Vec<usize>, Error> {
+        let Some(names) = names else { return Ok((0..self.level.relations.len()).collect()) };
         let named = |ident: &ast::Ident| {
             let name = fold(ident);
             self.level.relations.iter().position(|relation| relation.alias == name).ok_or_else(|| {
@@ -109,7 +123,7 @@ impl Binder<'_> {
                 self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), self.place_of(ident))
             })
         };
-        names.0.iter().filter_map(|part| part.as_ident()).map(named).collect()
+        names.iter().filter_map(|part| part.as_ident()).map(named).collect()
     }
 
     /// Adds the rows of the tables to be locked to a query's output.

@@ -216,8 +216,8 @@ impl Binder<'_> {
     fn select(&mut self, query: &ast::Query, select: &ast::Select) -> Result<SelectPlan, Error> {
         self.level = Level::new(None, Clause::From);
         for clause in &query.locks {
-            match &clause.of {
-                Some(names) => self.level.locked.extend(names.0.iter().map(|name| name.as_ident().map(fold))),
+            match crate::parse::split_lock_clause(clause).1 {
+                Some(names) => self.level.locked.extend(names.iter().map(|name| name.as_ident().map(fold))),
                 None => self.level.locked.push(None),
             }
         }

@@ -617,7 +617,8 @@ impl Binder<'_> {
 
         let mut filter = conjuncts(filter);
         filter.splice(0..0, policies);
-        let mut access = Access { lock: Some(RowLock::EXCLUSIVE), ..Access::whole_rows(table.clone()) };
+        let mut access =
+            Access { lock: Some(RowLock::for_change(new_row.is_none())), ..Access::whole_rows(table.clone()) };
         let estimate = self.choose_access(&mut access, &mut filter, Order::default());
         let filter = conjunction(filter);
         let search = Search::of(&access, &filter);

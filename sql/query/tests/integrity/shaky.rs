@@ -175,7 +175,9 @@ impl Transaction for Shaken {
             ReadMode::Snapshot if !of_system && self.has(Fault::ConstraintsReadAsClientsDo) => {
                 return self.inner.get(keys, ReadMode::Client).await;
             }
-            ReadMode::Snapshot | ReadMode::Client | ReadMode::Claim => self.has(Fault::ParentsAreNotValidated),
+            ReadMode::Snapshot | ReadMode::Client | ReadMode::Claim | ReadMode::Vacate => {
+                self.has(Fault::ParentsAreNotValidated)
+            }
             ReadMode::Lock(_) if of_system => self.has(Fault::CountersAreNotLocked),
             ReadMode::Lock(_) => self.has(Fault::BuilderDoesNotLock) && self.age() == u64::MAX,
         };

@@ -200,6 +200,9 @@ impl<'a> Invocation<'a> {
                 caught.message
             )));
         }
+        if !context.settings.strict_locks() {
+            self.transaction.release_row_locks().await?;
+        }
         context.remembered.routines.roll_back_to(number, self.transaction);
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);

@@ -12,7 +12,7 @@ use crate::exec::select::keep;
 use crate::exec::source::{Found, decode, read_rows};
 use crate::exec::{BATCH_ROWS, Frame, Meter, Reader};
 use crate::plan::write::{ChangePlan, Search};
-use crate::storage::{Placement, ReadMode, Transaction};
+use crate::storage::{Placement, ReadMode, RowLock, Transaction};
 
 /// The locked rows to change from the next page, perhaps none; `None` at the end.
 pub(super) async fn next_locked(
@@ -40,9 +40,11 @@ pub(super) async fn next_locked(
         keys.push((Placement::of_key(&plan.access.table, &stored.key)?, stored.key));
         values.push(stored.value);
     }
+    let lock = RowLock::for_change(!plan.is_update());
     // As of a mark, the scan does not see the newest own writes.
-    let unchanged = if transaction.read_mark().is_none() { transaction.lock_scanned(&keys).await? } else { 0 };
-    let mode = plan.access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock);
+    let unchanged =
+        if transaction.read_mark().is_none() { transaction.lock_scanned(&keys, lock.strength).await? } else { 0 };
+    let mode = ReadMode::Lock(lock);
     let mut reread = read_rows(&plan.access, &keys[unchanged..], mode, &mut Reader::of(transaction, meter)).await?;
     if let Some(filter) = &plan.filter {
         reread = keep(reread, filter, run)?;

@@ -66,7 +66,8 @@ impl Model {
         if self.created_by(request).is_some() || self.failure_of(request).is_some() {
             return Ok(self.already());
         }
-        let Definition { name, owner, template, options, .. } = definition.clone();
+        let Definition { name, owner, template, mut options, .. } = definition.clone();
+        options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
         let (mut replica_sets, mut isolation, mut lineage) = (None, definition.isolation, 0);
         if let Some(template) = template {
             let template = self.visible(template)?;
@@ -75,6 +76,7 @@ impl Model {
                 return Err(Refused::NotLoaded(template.name.clone()));
             }
             (replica_sets, isolation) = (template.sets.len().try_into().ok(), template.isolation);
+            options.has_postgresql_locks = template.options.has_postgresql_locks;
             // As after a restore: new hidden row ids must differ from the copied ones.
             lineage = template.backups.lineage.wrapping_add(1);
         }

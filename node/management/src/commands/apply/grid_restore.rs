@@ -29,6 +29,7 @@ impl Model {
                 replica_sets: Some(origin.replica_sets),
                 locale: origin.locale.clone(),
                 isolation: *isolation,
+                has_postgresql_locks: options.has_postgresql_locks,
             };
             let number = next.next.database;
             next.change_backups(name, &create, at)?;

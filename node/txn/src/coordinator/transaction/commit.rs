@@ -89,7 +89,7 @@ impl Transaction {
         }
         // Nothing is taken back any more, so all of it can be staged. What is not, is validated and installed while others wait.
         (self.marks, self.read_mark) = (Vec::new(), None);
-        self.parts.iter_mut().for_each(|part| part.writes.settle());
+        self.cross();
         if self.parts.iter().any(|part| part.staged > 0 || part.writes.settled() > UNSTAGED_MAX) {
             Box::pin(self.stage(UNSTAGED_REST)).await?;
             Box::pin(self.await_staging()).await?;
@@ -135,8 +135,11 @@ impl Transaction {
         let snapshot = self.snapshot.unwrap_or(Timestamp::ZERO);
         let part = self.parts.iter_mut().find(|part| part.involved()).expect("something was written");
         let (reads, writes) = (part.spans.tidied(), part.writes.to_vec());
+        let claims = part.spans.claims();
         let promise = Promise { shared: &shared, txn: id, participants: Some(vec![part.link.set]) };
-        let commit = |term| Operation::Commit { term, txn, snapshot, reads: reads.clone(), writes: writes.clone() };
+        let commit = |term| {
+            claims.attach(Operation::Commit { term, txn, snapshot, reads: reads.clone(), writes: writes.clone() })
+        };
         let outcome = match shared.deliver(&part.link, shared.clock.now(), commit).await? {
             Delivered::At(at) => Outcome::Committed(at),
             Delivered::Refused(refusal) => {
@@ -182,17 +185,19 @@ impl Transaction {
             let sent = shared.clock.now();
             let prepare = |at: usize, part: &mut super::Part| {
                 let (reads, writes): (_, Vec<Write>) = (part.spans.tidied(), part.writes.to_vec());
-                let (link, staged) = (Arc::clone(&part.link), part.staged);
+                let (link, staged, claims) = (Arc::clone(&part.link), part.staged, part.spans.claims());
                 let (shared, participants) = (&shared, &participants);
                 async move {
-                    let prepare = |term| Operation::Prepare {
-                        term,
-                        txn,
-                        snapshot,
-                        reads: reads.clone(),
-                        writes: writes.clone(),
-                        staged,
-                        participants: participants.clone(),
+                    let prepare = |term| {
+                        claims.attach(Operation::Prepare {
+                            term,
+                            txn,
+                            snapshot,
+                            reads: reads.clone(),
+                            writes: writes.clone(),
+                            staged,
+                            participants: participants.clone(),
+                        })
                     };
                     (at, shared.deliver(&link, sent, prepare).await)
                 }

@@ -1,6 +1,7 @@
 //! Locks: asking for them, waiting, and moving the snapshot up to what was read under them.
 //!
 //! Locks die with their leader, so all that is locked is noted as read: it is validated whenever the snapshot moves, and at the commit.
+//! The exceptions are in [`super::key_shares`].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::News;
 use crate::coordinator::shared::unexpected;
 use crate::protocol::{
-    LockMode, LockRequest, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId, Span, UNSETTLED,
-    is_system_key,
+    LockMode, LockOptions, LockRequest, LockedKeys, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId,
+    Span, Tenure, TxnId, UNSETTLED, is_system_key,
 };
 
 /// Further keys are locked exclusively: a leader goes through all shared locks for every lock that it grants.
@@ -34,6 +35,26 @@ pub struct Locking<'a> {
     pub skip: bool,
     /// A row that is newer than this view ends the transaction ([`RetryCause::Newer`]).
     pub seen_in: Option<&'a View>,
+    /// Keys without a row are neither waited for, locked nor validated. Needs feature level 4.
+    pub only_rows: bool,
+}
+
+impl Locking<'_> {
+    /// The request that locks keys in this way.
+    pub(super) fn request(&self, patience: Patience, keys: &[Bytes], at: Option<Timestamp>) -> Operation {
+        let Locking { mode, skip, only_rows, .. } = *self;
+        let request = LockRequest { patience, keys: keys.to_vec(), mode, skip, at };
+        if only_rows || matches!(mode, LockMode::KeyShare | LockMode::Probe | LockMode::Guard) {
+            Operation::LockKeys(Box::new((request, LockOptions { only_rows, ..LockOptions::default() })))
+        } else {
+            Operation::LockRows(Box::new(request))
+        }
+    }
+
+    /// Whether the response's row has been locked or read in a way that the commit relies on.
+    fn binds(&self, row: &LockedRow) -> bool {
+        self.mode != LockMode::Probe && (row.value.is_some() || !self.only_rows)
+    }
 }
 
 /// What came of locking one key.
@@ -64,6 +85,9 @@ pub(super) struct LockResponse {
     system_index: Option<LogIndex>,
     /// The rows of the first keys; `None` for a key that was skipped.
     pub(super) rows: Vec<Option<LockedRow>>,
+    /// See [`LockedKeys::moved`].
+    moved: Vec<u32>,
+    pub(super) tenure: Option<Tenure>,
 }
 
 impl LockResponse {
@@ -71,13 +95,19 @@ impl LockResponse {
         let fits = |rows: usize| (1..=keys).contains(&rows);
         match reply {
             Reply::LockedRows { snapshot, index, rows, system_index } if fits(rows.len()) => {
-                Ok(LockResponse { snapshot, index, system_index: Some(system_index), rows })
+                let system_index = Some(system_index);
+                Ok(LockResponse { snapshot, index, system_index, rows, moved: Vec::new(), tenure: None })
+            }
+            Reply::LockedKeys(locked) if fits(locked.rows.len()) => {
+                let LockedKeys { snapshot, index, system_index, rows, moved, tenure } = *locked;
+                Ok(LockResponse { snapshot, index, system_index: Some(system_index), rows, moved, tenure })
             }
             Reply::Locked { snapshot, index, rows } if fits(rows.len()) => {
                 let rows = rows.into_iter().map(|row| {
                     Some(LockedRow { value: row.value, changed: row.changed, committed: row.changed, by: None })
                 });
-                Ok(LockResponse { snapshot, index, system_index: None, rows: rows.collect() })
+                let (rows, moved) = (rows.collect(), Vec::new());
+                Ok(LockResponse { snapshot, index, system_index: None, rows, moved, tenure: None })
             }
             other => Err(unexpected("Locked", &other)),
         }
@@ -109,6 +139,10 @@ impl Transaction {
 
     /// [`Transaction::lock_get`] in any way.
     pub async fn lock(&mut self, set: SetId, keys: &[Bytes], mut how: Locking<'_>) -> Result<Vec<Locked>, TxnError> {
+        let at = self.part(set);
+        if how.mode == LockMode::KeyShare && !self.parts[at].spans.has_room_for_key_shares(keys) {
+            how.mode = LockMode::Shared;
+        }
         if how.mode == LockMode::Shared {
             self.keys_shared += keys.len();
             if self.keys_shared > KEYS_SHARED_MAX {
@@ -141,7 +175,16 @@ impl Transaction {
             // A refused batch ends the transaction at its leader, and is the error to report.
             Box::pin(self.await_staging()).await?;
         }
-        self.record_locked(at, keys, how, response?, values).await
+        let response = response?;
+        if how.mode == LockMode::KeyShare {
+            self.rely_on_tenure(at, response.tenure)?;
+        }
+        self.record_locked(at, keys, how, response, values).await
+    }
+
+    /// Whether a row that was found absent since the last call had got another key after the view's moment.
+    pub fn take_move_after(&mut self, view: &View) -> bool {
+        self.newest_move.take().is_some_and(|row| view.is_before(&row))
     }
 
     /// Moves the snapshot up to the rows of a response, adds their keys to the read set, and appends their values.
@@ -150,13 +193,15 @@ impl Transaction {
         at: usize,
         keys: &[Bytes],
         how: Locking<'_>,
-        LockResponse { snapshot: safe, index, system_index, mut rows }: LockResponse,
+        LockResponse { snapshot: safe, index, system_index, mut rows, moved, tenure }: LockResponse,
         values: &mut Vec<Locked>,
     ) -> Result<(), TxnError> {
         let set = self.parts[at].link.set;
         if let Some(system_index) = system_index {
             self.parts[at].system_index = Some((safe, system_index));
         }
+        let moved = moved.iter().filter_map(|at| rows.get(*at as usize)?.clone());
+        self.newest_move = moved.chain(self.newest_move.take()).max_by_key(|row| row.changed);
         self.validated = false;
         self.unproven = true;
         let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
@@ -170,7 +215,8 @@ impl Transaction {
         if let Some(view) = how.seen_in {
             Box::pin(view.admit(set)).await?;
         }
-        let changed = locked().map(|(_, row)| row.changed).max().unwrap_or(Timestamp::ZERO);
+        let changed =
+            locked().filter(|(_, row)| how.binds(row)).map(|(_, row)| row.changed).max().unwrap_or(Timestamp::ZERO);
         if self.snapshot.is_none() {
             self.set_snapshot(safe);
             self.origin = Some(set);
@@ -179,49 +225,58 @@ impl Transaction {
         if self.snapshot.is_some_and(|snapshot| changed > snapshot) {
             Box::pin(self.raise(safe.max(changed))).await?;
         }
-        let reads: Vec<ReadOp> = locked().map(|(key, _)| ReadOp::Get { key: key.clone() }).collect();
+        let is_read = |row: &LockedRow| how.binds(row) && !matches!(how.mode, LockMode::KeyShare | LockMode::Guard);
+        let read = locked().filter(|(_, row)| is_read(row));
+        let reads: Vec<ReadOp> = read.map(|(key, _)| ReadOp::Get { key: key.clone() }).collect();
+        let mut are_bound = Vec::from_iter(rows.iter().flatten().map(|row| how.binds(row))).into_iter();
         // Commit validates from the snapshot on. A leader that knows less than all there is up to it (its clock is behind, and
         // it may be deposed) has not told what the rows are at the snapshot.
         let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
         if behind || self.parts[at].has_staged(&reads) {
             self.parts[at].index = None;
-            for (row, read) in rows.iter_mut().flatten().zip(Box::pin(self.read(at, &reads)).await?) {
+            let results = Box::pin(self.read(at, &reads)).await?;
+            for (row, read) in rows.iter_mut().flatten().filter(|row| is_read(row)).zip(results) {
                 row.value = value_of(read)?;
             }
         }
         let part = &mut self.parts[at];
+        part.spans.answered();
+        if let Some(tenure) =
+            tenure.filter(|_| how.mode == LockMode::Removal && rows.iter().flatten().any(|row| how.binds(row)))
+        {
+            part.spans.locked_for_removal(tenure);
+        }
         for (key, row) in keys.iter().zip(rows) {
             let Some(row) = row else {
                 values.push(Locked::Skipped);
                 continue;
             };
-            if !self.shared.config.breaks.locked {
-                part.spans.locked(key.clone());
+            match how.mode {
+                _ if are_bound.next() != Some(true) => {}
+                LockMode::KeyShare => part.spans.key_share(key),
+                LockMode::Guard => part.spans.guard(key),
+                _ if self.shared.config.breaks.locked => {}
+                LockMode::Unlocked => part.spans.point(key.clone()),
+                _ => part.spans.locked(key.clone()),
             }
-            if how.mode == LockMode::Exclusive && keys.len() <= HELD_ROWS_MAX {
-                part.remember_locked(key, row.value.as_ref());
+            if how.mode.is_exclusive() && keys.len() <= HELD_ROWS_MAX && (row.value.is_some() || !how.only_rows) {
+                part.remember_locked(key, row.value.as_ref(), how.mode);
             }
             values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
         }
         Ok(())
     }
 
-    async fn ask_for_keys(
-        &mut self,
-        at: usize,
-        keys: &[Bytes],
-        Locking { mode, skip, seen_in }: Locking<'_>,
-    ) -> Result<LockResponse, TxnError> {
+    async fn ask_for_keys(&mut self, at: usize, keys: &[Bytes], how: Locking<'_>) -> Result<LockResponse, TxnError> {
         let (queues, snapshot) = (self.options.queues, self.snapshot);
-        if !queues && (mode != LockMode::Exclusive || skip || seen_in.is_some()) {
+        if !queues && (how.mode != LockMode::Exclusive || how.skip || how.seen_in.is_some() || how.only_rows) {
             return Err(TxnError::Fatal("a transaction that does not queue locks in one way only".into()));
         }
         let request = |patience| match queues {
-            true => {
-                Operation::LockRows(Box::new(LockRequest { patience, keys: keys.to_vec(), mode, skip, at: snapshot }))
-            }
+            true => how.request(patience, keys, snapshot),
             false => Operation::Lock { patience, keys: keys.to_vec() },
         };
+        self.parts[at].spans.ask(keys, how.mode);
         LockResponse::of(self.wait_for_lock(at, request).await?, keys.len())
     }
 
@@ -252,13 +307,28 @@ impl Transaction {
         }
     }
 
-    /// Sends a request for locks, and again as long as the limit lasts.
-    async fn wait_for_lock(&mut self, at: usize, request: impl Fn(Patience) -> Operation) -> Result<Reply, TxnError> {
-        let (txn, usual, began) = (self.id(), self.shared.config.lock_timeout, Instant::now());
-        let mut patience = self.patience(usual);
+    /// Sends a request for locks, and waits for its response.
+    pub(super) async fn wait_for_lock(
+        &mut self,
+        at: usize,
+        request: impl Fn(Patience) -> Operation,
+    ) -> Result<Reply, TxnError> {
+        let (txn, patience) = (self.id(), self.patience(self.shared.config.lock_timeout));
         // Before the message leaves: also a lost one may have locked.
         self.hold(at);
         self.round_trips += 1;
+        self.await_lock(at, txn, patience, request).await
+    }
+
+    /// Sends a request for locks, and again as long as the limit lasts.
+    pub(super) async fn await_lock(
+        &self,
+        at: usize,
+        txn: TxnId,
+        mut patience: Patience,
+        request: impl Fn(Patience) -> Operation,
+    ) -> Result<Reply, TxnError> {
+        let (usual, began) = (self.shared.config.lock_timeout, Instant::now());
         // Its locks shall not keep others waiting for as long as a set is down.
         let leaves_doubt = patience.holds_locks && self.lock_limit == LockLimit::Usual;
         patience.holds_locks &= !self.options.queues;

@@ -38,9 +38,9 @@ impl SetKeys {
 }
 
 impl Transaction {
-    /// Locks the first keys exclusively, as far as they are free, and returns their number. The caller must go on to
-    /// lock them in this order, and must wait for no other lock meanwhile.
-    pub async fn lock_ahead(&mut self, keys: &[(SetId, Bytes)]) -> Result<usize, TxnError> {
+    /// Locks the first keys in an exclusive mode, as far as they are free, and returns their number. The caller must go
+    /// on to lock them in this order, and must wait for no other lock meanwhile.
+    pub async fn lock_ahead(&mut self, keys: &[(SetId, Bytes)], mode: LockMode) -> Result<usize, TxnError> {
         self.writable()?;
         if self.has_missed_ahead || !(self.options.batches && self.may_try_locks()) {
             return Ok(0);
@@ -50,7 +50,8 @@ impl Transaction {
             return Ok(end);
         }
         let requests: Vec<(usize, &[Bytes])> = sets.iter().map(|set| (set.at, &set.keys[..])).collect();
-        let responses = self.try_locks(&requests, LockMode::Exclusive).await?;
+        let how = Locking { mode, ..Locking::default() };
+        let responses = self.try_locks(&requests, how).await?;
         let misses = sets.iter().zip(&responses).filter_map(|(set, response)| set.first_miss(response.as_ref()));
         let miss = misses.min();
         self.has_missed_ahead = miss.is_some();
@@ -69,7 +70,7 @@ impl Transaction {
             let count = set.count_before(end);
             response.rows.truncate(count);
             self.parts[set.at].make_room_for_locked(count);
-            self.record_locked(set.at, &set.keys[..count], Locking::default(), response, &mut Vec::new()).await?;
+            self.record_locked(set.at, &set.keys[..count], how, response, &mut Vec::new()).await?;
         }
         // The statements count their own rows.
         self.rows_read = rows_read;

@@ -7,14 +7,21 @@ use bytes::Bytes;
 use super::{Transaction, View};
 use crate::coordinator::error::TxnError;
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LockScanned, Operation, Reply, SetId};
+use crate::protocol::{LockMode, LockScanned, Operation, Reply, SetId};
 
 impl Transaction {
-    /// Locks ascending keys whose rows were read from `set`, in `view` if there is one. Waits for no lock.
+    /// Locks ascending keys in an exclusive mode. Their rows were read from `set`, in `view` if there is one. Waits for
+    /// no lock.
     ///
     /// Returns whether all are locked and still as they were read. If not, some leading keys may be locked, and the
     /// caller must pass all of them to [`Transaction::lock`].
-    pub async fn lock_scanned(&mut self, view: Option<&View>, set: SetId, keys: &[Bytes]) -> Result<bool, TxnError> {
+    pub async fn lock_scanned(
+        &mut self,
+        view: Option<&View>,
+        set: SetId,
+        keys: &[Bytes],
+        mode: LockMode,
+    ) -> Result<bool, TxnError> {
         self.writable()?;
         let read_at = view.map_or(self.snapshot, View::snapshot);
         let (Some(snapshot), Some(read_at)) = (self.snapshot, read_at) else { return Ok(false) };
@@ -26,8 +33,12 @@ impl Transaction {
         self.hold(at);
         self.round_trips += 1;
         let since = if self.shared.config.breaks.scanned { snapshot } else { snapshot.min(read_at) };
-        let request = LockScanned { txn, age, keys: keys.to_vec(), since, snapshot };
-        match self.shared.ask(&self.parts[at].link, Some(txn), Operation::LockScanned(Box::new(request))).await {
+        let request = Box::new(LockScanned { txn, age, keys: keys.to_vec(), since, snapshot });
+        let request = match mode.excludes_key_shares() {
+            true => Operation::LockScannedForRemoval(request),
+            false => Operation::LockScanned(request),
+        };
+        match self.shared.ask(&self.parts[at].link, Some(txn), request).await {
             Ok(Reply::Unchanged(true)) => {}
             Ok(Reply::Unchanged(false)) => return Ok(false),
             Ok(other) => return Err(unexpected("Unchanged", &other)),

@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use super::lock::LockResponse;
 use super::{LockLimit, Locked, Locking, Part, Transaction};
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::protocol::{LockMode, LockRequest, Operation, Patience, SetId, Term, is_system_key};
+use crate::protocol::{LockMode, Operation, Patience, SetId, Term, is_system_key};
 
 /// The number of locked rows that a transaction remembers in each set.
 pub const HELD_ROWS_MAX: usize = 64;
@@ -45,12 +45,12 @@ pub struct LockedSets {
 pub(super) struct HeldRows {
     /// The locks are lost in any later term.
     term: Option<Term>,
-    rows: Vec<(Bytes, Option<Bytes>)>,
+    rows: Vec<(Bytes, Option<Bytes>, LockMode)>,
 }
 
 impl Part {
     /// The callers of system keys lock them again to find out whether they still hold them.
-    pub(super) fn remember_locked(&mut self, key: &Bytes, value: Option<&Bytes>) {
+    pub(super) fn remember_locked(&mut self, key: &Bytes, value: Option<&Bytes>, mode: LockMode) {
         if is_system_key(key) || value.is_some_and(|value| value.len() > HELD_VALUE_BYTES_MAX) {
             return;
         }
@@ -58,7 +58,7 @@ impl Part {
             self.held.term = self.link.term();
             self.held.rows.clear();
         }
-        self.held.rows.push((key.clone(), value.cloned()));
+        self.held.rows.push((key.clone(), value.cloned(), mode));
     }
 
     /// Forgets the remembered rows unless so many more fit, so that the new ones are not forgotten with them.
@@ -68,10 +68,22 @@ impl Part {
         }
     }
 
-    /// The stored value of a key that is known to be locked. A staged write would hide it, and drops the lock.
+    /// The stored value of a key that is known to be locked exclusively.
     pub(super) fn held_value(&self, key: &Bytes) -> Option<&Option<Bytes>> {
+        self.value_held_in(key, LockMode::Exclusive)
+    }
+
+    /// The stored value of a key that is known to be locked at least in this mode. A staged write would hide it, and
+    /// drops the lock.
+    fn value_held_in(&self, key: &Bytes, wanted: LockMode) -> Option<&Option<Bytes>> {
         let is_current = self.staged == 0 && self.held.term == self.link.term();
-        self.held.rows.iter().rfind(|(held, _)| held == key).filter(|_| is_current).map(|(_, value)| value)
+        let suffices = |mode: LockMode| match wanted {
+            LockMode::Move => mode == LockMode::Move,
+            LockMode::Removal => mode.excludes_key_shares(),
+            _ => true,
+        };
+        let row = self.held.rows.iter().rfind(|(held, _, mode)| held == key && suffices(*mode));
+        row.filter(|_| is_current).map(|(_, value, _)| value)
     }
 
     /// Whether each key is known to be locked, or known not to be. Every locked key is in the read set.
@@ -89,19 +101,30 @@ impl Transaction {
         mode: LockMode,
         if_held: IfHeld,
     ) -> Result<LockedSets, TxnError> {
+        self.lock_sets_with(batch, Locking { mode, ..Locking::default() }, if_held).await
+    }
+
+    /// [`Transaction::lock_sets`] with options. Keys are not skipped, and rows not checked against a view.
+    pub async fn lock_sets_with(
+        &mut self,
+        batch: &[(SetId, Vec<Bytes>)],
+        Locking { mode, only_rows, .. }: Locking<'_>,
+        if_held: IfHeld,
+    ) -> Result<LockedSets, TxnError> {
         self.writable()?;
-        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys)).collect();
+        let how = Locking { mode, only_rows, ..Locking::default() };
+        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, mode)).collect();
         let open: Vec<usize> = (0..batch.len()).filter(|at| values[*at].len() < batch[*at].1.len()).collect();
         let is_parallel = match if_held {
             IfHeld::Abort => !open.is_empty(),
             IfHeld::Wait => open.len() > 1 && self.may_lock_in_parallel(batch, mode),
         };
         if is_parallel {
-            Box::pin(self.lock_free_keys(batch, &open, mode, if_held, &mut values)).await?;
+            Box::pin(self.lock_free_keys(batch, &open, how, if_held, &mut values)).await?;
         }
         for ((set, keys), values) in batch.iter().zip(&mut values) {
             if values.len() < keys.len() {
-                let locked = self.lock(*set, &keys[values.len()..], Locking { mode, ..Locking::default() }).await?;
+                let locked = self.lock(*set, &keys[values.len()..], how).await?;
                 values.extend(locked.into_iter().map(Locked::into_value).collect::<Result<Values, _>>()?);
             }
         }
@@ -109,10 +132,10 @@ impl Transaction {
     }
 
     /// The values of the keys if all of them are known to be locked, and otherwise none.
-    fn read_held(&mut self, set: SetId, keys: &[Bytes]) -> Values {
+    fn read_held(&mut self, set: SetId, keys: &[Bytes], mode: LockMode) -> Values {
         let at = self.part(set);
         let part = &mut self.parts[at];
-        let value = |key| part.held_value(key).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
+        let value = |key| part.value_held_in(key, mode).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
         let Some(values) = keys.iter().map(value).collect::<Option<Values>>() else { return Vec::new() };
         if !values.is_empty() {
             part.was_read = true;
@@ -127,11 +150,8 @@ impl Transaction {
             !keys.iter().any(|key| is_system_key(key))
                 && self.parts.iter().find(|part| part.link.set == *set).is_none_or(|part| part.knows_locks_on(keys))
         };
-        let is_possible = match mode {
-            LockMode::Unlocked => true,
-            LockMode::Exclusive => self.options.batches && batch.iter().all(can_release),
-            LockMode::Shared => false,
-        };
+        let is_possible = mode == LockMode::Unlocked
+            || (mode.is_exclusive() && self.options.batches && batch.iter().all(can_release));
         is_possible && self.may_try_locks()
     }
 
@@ -147,19 +167,22 @@ impl Transaction {
     pub(super) async fn try_locks(
         &mut self,
         requests: &[(usize, &[Bytes])],
-        mode: LockMode,
+        how: Locking<'_>,
     ) -> Result<Vec<Option<LockResponse>>, TxnError> {
         self.await_staging().await?;
-        let (txn, skip) = (self.id(), mode != LockMode::Unlocked);
+        let (txn, how) = (self.id(), Locking { skip: how.mode != LockMode::Unlocked, ..how });
         // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
         let patience = Patience { holds_locks: true, ..self.patience(self.shared.config.lock_timeout) };
-        requests.iter().for_each(|(at, _)| self.hold(*at));
+        for (at, keys) in requests {
+            self.hold(*at);
+            self.parts[*at].spans.ask(keys, how.mode);
+        }
         self.round_trips += 1;
         let (this, mut responses) = (&*self, Vec::with_capacity(requests.len()));
         for &(at, keys) in requests {
-            let request = LockRequest { patience, keys: keys.to_vec(), mode, skip, at: this.snapshot };
+            let request = how.request(patience, keys, this.snapshot);
             responses.push(async move {
-                match this.shared.ask(&this.parts[at].link, Some(txn), Operation::LockRows(Box::new(request))).await {
+                match this.shared.ask(&this.parts[at].link, Some(txn), request).await {
                     Err(TxnError::Retry { cause: RetryCause::Lock, .. }) => Ok(None),
                     reply => LockResponse::of(reply?, keys.len()).map(Some),
                 }
@@ -173,11 +196,11 @@ impl Transaction {
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
         open: &[usize],
-        mode: LockMode,
+        how: Locking<'_>,
         if_held: IfHeld,
         values: &mut [Values],
     ) -> Result<(), TxnError> {
-        let (txn, skip) = (self.id(), mode != LockMode::Unlocked);
+        let (txn, skip) = (self.id(), how.mode != LockMode::Unlocked);
         let (mut parts, mut new_keys) = (Vec::with_capacity(open.len()), Vec::with_capacity(open.len()));
         for (set, keys) in open.iter().map(|position| &batch[*position]) {
             let at = self.part(*set);
@@ -185,7 +208,7 @@ impl Transaction {
             new_keys.push(Vec::from_iter(keys.iter().filter(|key| self.parts[at].held_value(key).is_none()).cloned()));
         }
         let requests: Vec<_> = parts.iter().zip(open).map(|(at, position)| (*at, &batch[*position].1[..])).collect();
-        let responses = self.try_locks(&requests, mode).await?;
+        let responses = self.try_locks(&requests, how).await?;
 
         let is_complete = |(response, position): &(&Option<LockResponse>, &usize)| {
             response
@@ -216,7 +239,6 @@ impl Transaction {
         responses.sort_unstable_by_key(|(response, number)| (response.snapshot, *number));
         for (response, number) in responses {
             let (position, mut locked) = (open[number], Vec::new());
-            let how = Locking { mode, ..Locking::default() };
             self.record_locked(parts[number], &batch[position].1, how, response, &mut locked).await?;
             values[position] = locked.into_iter().map(Locked::into_value).collect::<Result<_, _>>()?;
         }

@@ -9,6 +9,7 @@ mod backfill;
 mod batch;
 mod commit;
 mod fetch;
+mod key_shares;
 mod local;
 mod lock;
 mod lock_ahead;
@@ -32,6 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
+pub use key_shares::KeyCheck;
 pub use lock::{LockLimit, Locked, Locking};
 pub use lock_sets::{HELD_ROWS_MAX, IfHeld, LockedSets};
 pub use omission::{Omissions, PartialRead};
@@ -43,11 +45,12 @@ use super::cut::Cut;
 use super::error::TxnError;
 use super::ids::Unfinished;
 use super::link::{Hold, News, SetLink};
+use super::read_set::ReadSet;
 use super::shared::Shared;
 use super::spans::SpanSet;
 use super::writes::WriteBuffer;
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, Patience, SetId, TxnId};
+use crate::protocol::{LockedRow, LogIndex, Patience, SetId, TxnId};
 
 /// Options of a new transaction.
 #[derive(Clone, Debug, Default)]
@@ -106,6 +109,12 @@ pub struct Transaction {
     savepoints: Vec<u64>,
     /// The newest savepoint there was when writes were staged that it takes back: up to this one there is no way back.
     crossed: Option<u64>,
+    /// See [`Transaction::scope_reads_to_savepoints`].
+    logs_reads: bool,
+    /// The number of the last [`crate::protocol::LockRelease`].
+    releases: u64,
+    /// See [`Transaction::take_move_after`].
+    newest_move: Option<LockedRow>,
     marks: Vec<marks::Mark>,
     /// The mark as of which reads see the own writes.
     read_mark: Option<u64>,
@@ -126,7 +135,7 @@ pub struct Transaction {
 /// What a transaction did in one replica set.
 struct Part {
     link: Arc<SetLink>,
-    spans: SpanSet,
+    spans: ReadSet,
     /// Keys that were read, and validated when they were staged (rule 26).
     staged_reads: SpanSet,
     writes: WriteBuffer,
@@ -148,7 +157,7 @@ struct Part {
 
 impl Part {
     fn involved(&self) -> bool {
-        self.writes_something() || !self.spans.is_empty()
+        self.writes_something() || !self.spans.is_empty() || self.spans.has_claims()
     }
 
     fn writes_something(&self) -> bool {
@@ -175,6 +184,9 @@ impl Transaction {
             doomed: false,
             savepoints: Vec::new(),
             crossed: None,
+            logs_reads: false,
+            releases: 0,
+            newest_move: None,
             marks: Vec::new(),
             read_mark: None,
             committing: false,
@@ -265,7 +277,7 @@ impl Transaction {
         }
         self.parts.push(Part {
             link: self.shared.link(set),
-            spans: SpanSet::default(),
+            spans: ReadSet::within(self.within().filter(|_| self.logs_reads)),
             staged_reads: SpanSet::default(),
             writes: WriteBuffer::default(),
             index: None,

@@ -1,17 +1,33 @@
 //! Savepoints: what was written since one of them is taken back, from the buffers.
 //!
-//! Only writes are. Locks stay held, and what was read stays to be validated: the client has seen answers that rest on it, and has decided by them to
-//! go back. What was staged cannot be taken back, so writes that a savepoint takes back are staged last, when they alone are above
-//! `transaction_memory`; then the savepoint is *crossed*, and going back to it is refused.
+//! At SERIALIZABLE, locks stay held and reads stay to be validated: the client has seen answers that rest on them.
+//! Below, a transaction can have both taken back too. What was staged cannot be taken back, so writes that a savepoint
+//! takes back are staged last, when they alone are above `transaction_memory`; then the savepoint is *crossed*, and
+//! going back to it is refused.
 
 use super::Transaction;
 use crate::coordinator::error::TxnError;
+use crate::protocol::{LockRelease, Operation};
 
 impl Transaction {
+    /// From now on, going back to a savepoint also forgets the reads without a lock that were made since, except those
+    /// of system keys. For transactions whose client reads in views.
+    pub fn scope_reads_to_savepoints(&mut self) {
+        self.logs_reads = true;
+        self.tell_read_sets();
+    }
+
+    /// To be called whenever the newest savepoint changes.
+    fn tell_read_sets(&mut self) {
+        let savepoint = self.within().filter(|_| self.logs_reads);
+        self.parts.iter_mut().for_each(|part| part.spans.set_savepoint(savepoint));
+    }
+
     /// Makes a savepoint. Costs nothing until something is written. Numbers rise within a transaction, and are used once.
     pub fn savepoint(&mut self, number: u64) {
         debug_assert!(self.savepoints.last().is_none_or(|last| *last < number), "numbers rise");
         self.savepoints.push(number);
+        self.tell_read_sets();
     }
 
     /// Forgets a savepoint and those after it; what was written since is then taken back together with what was written before.
@@ -21,6 +37,7 @@ impl Transaction {
         for part in &mut self.parts {
             part.writes.release(savepoint, into);
         }
+        self.tell_read_sets();
     }
 
     /// Takes back what was written since a savepoint, which stays; those after it are forgotten.
@@ -38,10 +55,36 @@ impl Transaction {
         }
         self.savepoints.truncate(self.savepoints.partition_point(|known| *known <= savepoint));
         self.roll_back_marks(savepoint);
+        self.tell_read_sets();
         for part in &mut self.parts {
             part.writes.roll_back_to(savepoint);
+            part.spans.forget_reads();
         }
         Ok(())
+    }
+
+    /// Directly after [`Transaction::roll_back_to`]: releases the locks that were first taken since that savepoint, and
+    /// forgets their rows. Needs feature level 4, and does nothing without [`Transaction::scope_reads_to_savepoints`].
+    pub async fn unlock_since_savepoint(&mut self) -> Result<(), TxnError> {
+        let Some(txn) = self.txn() else { return Ok(()) };
+        self.releases += 1;
+        let mut releases = Vec::new();
+        for (at, part) in self.parts.iter_mut().enumerate() {
+            let release = part.spans.forget_locks();
+            if release != LockRelease::default() && part.hold.is_some() {
+                part.held = Default::default();
+                releases.push((at, Box::new(LockRelease { number: self.releases, ..release })));
+            }
+        }
+        let call = |(at, release): (usize, _)| (&*self.parts[at].link, Operation::ReleaseLocks(txn, release));
+        let calls = Vec::from_iter(releases.into_iter().map(call));
+        let round_trips = u64::from(!calls.is_empty());
+        let released = self.shared.ask_all(Some(txn), &calls, false).await;
+        // The fate of a release is unknown, so no later lock could be relied on.
+        self.doomed |= released.is_err();
+        self.round_trips += round_trips;
+        self.parts.iter_mut().for_each(|part| part.spans.answered());
+        released.map(drop)
     }
 
     /// The newest savepoint that there is a way back to.
@@ -55,5 +98,6 @@ impl Transaction {
         for part in &mut self.parts {
             part.writes.settle();
         }
+        self.tell_read_sets();
     }
 }

@@ -17,6 +17,7 @@ type Holder = (TxnId, u64);
 #[derive(Debug)]
 pub(super) struct Run {
     holder: Holder,
+    excludes_key_shares: bool,
     /// A copy, since the keys of a request may be slices of much larger buffers.
     bytes: Vec<u8>,
     /// Where each key starts in `bytes`, and where the last one ends.
@@ -27,7 +28,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    fn new(holder: Holder, keys: &[Bytes]) -> Run {
+    fn new(holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> Run {
         let mut bytes = Vec::with_capacity(keys.iter().map(Bytes::len).sum());
         let mut offsets = Vec::with_capacity(keys.len() + 1);
         offsets.push(0);
@@ -35,7 +36,7 @@ impl Run {
             bytes.extend_from_slice(key);
             offsets.push(bytes.len());
         }
-        Run { holder, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
+        Run { holder, excludes_key_shares, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
     }
 
     fn len(&self) -> usize {
@@ -94,13 +95,13 @@ impl Runs {
     }
 
     /// Adds a run of ascending keys, unless its range overlaps that of another. Returns whether it did.
-    pub(super) fn add(&mut self, holder: Holder, keys: &[Bytes]) -> bool {
+    pub(super) fn add(&mut self, holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> bool {
         debug_assert!(keys.is_sorted_by(|a, b| a < b), "the keys of a run ascend");
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return false };
         if self.before(last).is_some_and(|(_, run)| &first[..] <= run.last()) {
             return false;
         }
-        self.by_first_key.insert(Bytes::copy_from_slice(first), Run::new(holder, keys));
+        self.by_first_key.insert(Bytes::copy_from_slice(first), Run::new(holder, keys, excludes_key_shares));
         *self.counts.entry(holder.0).or_default() += 1;
         true
     }
@@ -112,6 +113,11 @@ impl Runs {
         }
         let (_, run) = self.before(key).filter(|(_, run)| Some(run.holder.0) != except)?;
         run.find(key, 0).map(|_| run.holder)
+    }
+
+    /// Whether the run that holds a key keeps key shares out.
+    pub(super) fn excludes_key_shares(&self, key: &[u8]) -> bool {
+        self.before(key).is_some_and(|(_, run)| run.excludes_key_shares)
     }
 
     /// The holders of the keys of a span, once for each run.
@@ -164,7 +170,7 @@ mod tests {
 
     use super::super::{Acquired, LockTable};
     use super::*;
-    use crate::protocol::Patience;
+    use crate::protocol::{LockMode, Patience};
     use crate::sim::rng::Rng;
 
     const KEYS: usize = 40;
@@ -192,15 +198,18 @@ mod tests {
                 let (now, txn) = (Duration::from_millis(step * 20), TxnId(1 + random.below(3) as u64));
                 let patience = Patience { txn: Some(txn), age: txn.0, holds_locks: true, limit_ms: 500 };
                 let keys = some_keys(&random);
+                let mode = *random.pick(&[LockMode::Exclusive, LockMode::Removal, LockMode::KeyShare]);
                 match random.below(10) {
                     0..=3 => {
-                        if tables[0].lock_run(txn, txn.0, &keys) {
+                        if mode.is_exclusive() && tables[0].lock_run(txn, txn.0, &keys, mode) {
                             runs_made += 1;
-                            let mut locks = keys.iter().map(|key| tables[1].lock(now, txn, &patience, key));
+                            let mut locks = keys.iter().map(|key| tables[1].lock_key(now, txn, &patience, key, mode));
                             assert!(locks.all(|lock| matches!(lock, Acquired::Now)), "seed {seed}");
                         }
                     }
-                    4 => waiting.push(tables.each_mut().map(|table| table.lock(now, txn, &patience, &keys[0]))),
+                    4 => {
+                        waiting.push(tables.each_mut().map(|table| table.lock_key(now, txn, &patience, &keys[0], mode)))
+                    }
                     5 => {
                         let span = Span { start: keys[0].clone(), end: keys.get(2).cloned() };
                         waiting.push(tables.each_mut().map(|table| table.lock_shared(now, txn, &patience, &span)));
@@ -212,7 +221,8 @@ mod tests {
                 }
                 let seen = tables.each_ref().map(|table| {
                     let of_key = |key: Bytes| {
-                        let in_the_way = [false, true].map(|shared| table.in_the_way(txn, &key, shared));
+                        let modes = [LockMode::Exclusive, LockMode::Shared, LockMode::Removal, LockMode::KeyShare];
+                        let in_the_way = modes.map(|mode| table.in_the_way(txn, &key, mode));
                         (table.holder(&key), table.forbids(&key, txn), in_the_way)
                     };
                     (Vec::from_iter((0..KEYS).map(key).map(of_key)), table.waits(), table.staged)

@@ -36,7 +36,7 @@ pub(super) fn lock_options(lock: RowLock) -> String {
         IfLocked::Skip => "; SKIP LOCKED",
         IfLocked::Fail => "; NOWAIT",
     };
-    format!("{}{if_locked}", if lock.shared { "; shared" } else { "" })
+    format!("{}{if_locked}", if lock.is_shared() { "; shared" } else { "" })
 }
 
 /// The columns of an access, without the name of their table.

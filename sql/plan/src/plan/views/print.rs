@@ -515,13 +515,14 @@ impl Printer<'_> {
     fn locks(&mut self, query: &ast::Query) -> String {
         let mut text = String::new();
         for lock in &query.locks {
-            let of = lock.of.as_ref().map(|of| Vec::from_iter(of.0.iter().filter_map(|it| it.as_ident().map(fold))));
+            let (strength, names) = crate::plan::locking::strength_and_names(lock);
+            let of = names.map(|names| Vec::from_iter(names.iter().filter_map(|it| it.as_ident().map(fold))));
             let wait = lock.nonblock.as_ref().map_or_else(String::new, |how| format!(" {how}"));
             for at in 0..self.binder.level.relations.len() {
                 let relation = &self.binder.level.relations[at];
                 if of.as_ref().map_or(relation.table != 0, |of| of.contains(&relation.alias)) {
                     let name = self.layout().levels.last().map(|names| names.alias(at)).unwrap_or_default();
-                    text += &format!("{} OF {name}{wait}", self.clause(&format!(" FOR {}", lock.lock_type), 0));
+                    text += &format!("{} OF {name}{wait}", self.clause(&format!(" {}", strength.clause()), 0));
                 }
             }
         }

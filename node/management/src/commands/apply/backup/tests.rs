@@ -50,6 +50,7 @@ fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
         replica_sets: Some(2),
         locale: Locale::default(),
         isolation: None,
+        has_postgresql_locks: false,
     };
     assert_eq!([change(&mut model, "demo", create()), change(&mut model, "copy", create())], [Err(6), Ok(true)]);
     let open = |model: &mut Model| {
@@ -131,7 +132,14 @@ fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the
     assert!(advice(&model).unwrap().ends_with("dbRestore demo -from 's3://b/x?region=eu' -as demo_restored"));
 
     let (wish, locale) = (wish(location, JobKind::Restore("1".into())), Locale::default());
-    let create = Change::Create { wish, lineage: 0, replica_sets: Some(3), locale, isolation: None };
+    let create = Change::Create {
+        wish,
+        lineage: 0,
+        replica_sets: Some(3),
+        locale,
+        isolation: None,
+        has_postgresql_locks: false,
+    };
     change(&mut model, "demo_restored", create).unwrap();
     assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));
 }

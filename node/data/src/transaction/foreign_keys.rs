@@ -1,0 +1,103 @@
+//! The locks that foreign keys and ON CONFLICT take or wait for, from feature level 4 on (rule 31, guards).
+//!
+//! A child's check locks its parents where that costs no further round trip, or where a conflict at the commit would
+//! cost much. Otherwise only its commit claims them.
+
+use bytes::Bytes;
+use quorate_sql::error::{Error, SqlState};
+use quorate_sql::storage::{Placement, ReadMode};
+use quorate_txn::coordinator::KeyCheck;
+use quorate_txn::protocol::SetId;
+
+use super::SessionTransaction;
+use super::keys::{batch_of, in_key_order};
+
+/// A serializable check of more parents than this locks them.
+const UNLOCKED_PARENTS_MAX: usize = 16;
+
+impl SessionTransaction {
+    /// See [`quorate_sql::storage::Transaction::hold_parents`].
+    pub(super) async fn check_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        if !self.has_lock_modes {
+            return self.get_keys(entries, ReadMode::Snapshot).await;
+        }
+        self.relies_on_map().await;
+        let (mut by_set, mut values) = (self.by_set(rows, false).await?, vec![None; entries.len()]);
+        // An entry that the transaction has written needs no lock and no request.
+        for (set, places) in by_set.iter_mut().filter(|_| !entries.is_empty()) {
+            for at in places.extract_if(.., |at| self.txn.writes(*set, &entries[*at].1)).collect::<Vec<_>>() {
+                let own = self.txn.get(*set, std::slice::from_ref(&entries[at].1)).await;
+                values[at] = own.map_err(self.fail())?.pop().flatten();
+            }
+        }
+        by_set.retain(|(_, places)| !places.is_empty());
+        let check = |(set, places): &(SetId, Vec<usize>)| {
+            let keys_of =
+                |all: &[(Placement, Bytes)]| places.iter().filter_map(|at| Some(all.get(*at)?.1.clone())).collect();
+            KeyCheck { set: *set, rows: keys_of(rows), reads: keys_of(entries) }
+        };
+        let checks = Vec::from_iter(by_set.iter().map(check));
+        let is_worth_locking = self.weak.is_some() || self.repeats || rows.len() > UNLOCKED_PARENTS_MAX;
+        if !is_worth_locking || self.optimistic.is_some() || !self.txn.has_room_for(&checks) {
+            if !is_worth_locking || self.optimistic.is_some() {
+                checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));
+            }
+            return self.get_keys(entries, ReadMode::Snapshot).await;
+        }
+        if checks.is_empty() {
+            return Ok(values);
+        }
+        // A statement that may have waited must not become optimistic.
+        self.shortcut = None;
+        self.validate_before_locking().await?;
+        let found = match Box::pin(self.txn.check_keys(&checks)).await.map_err(self.fail()) {
+            // The set may have left the database. A changed map makes the statement retry.
+            Err(error) if error.code == SqlState::SYSTEM_ERROR => {
+                return Err(Box::pin(self.compare_pending()).await.err().unwrap_or(error));
+            }
+            found => found?,
+        };
+        self.read_from.get_or_insert(checks[0].set);
+        self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        for ((_, places), found) in by_set.into_iter().zip(found) {
+            places.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
+        }
+        Ok(values)
+    }
+
+    /// See [`quorate_sql::storage::Transaction::guard_entries`].
+    pub(super) async fn guard(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        if !self.has_lock_modes || !self.is_read_committed() {
+            return Ok(false);
+        }
+        self.relies_on_map().await;
+        // Without the parent's lock, a child would be refused instead of made to wait.
+        self.shortcut = None;
+        self.end_optimism().await?;
+        let batch = batch_of(entries, &self.by_set(entries, true).await?);
+        Box::pin(self.txn.guard(&batch)).await.map_err(self.fail())?;
+        Ok(true)
+    }
+
+    /// See [`quorate_sql::storage::Transaction::await_removals`].
+    pub(super) async fn probe_keys(
+        &mut self,
+        keys: &[(Placement, Bytes)],
+    ) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        if !self.has_lock_modes || !self.is_read_committed() {
+            return Ok(None);
+        }
+        self.shortcut = None;
+        self.relies_on_map().await;
+        self.validate_before_locking().await?;
+        let by_set = self.by_set(keys, false).await?;
+        let batch = batch_of(keys, &by_set);
+        let found = Box::pin(self.txn.probe(&batch)).await.map_err(self.fail())?;
+        self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
+        Ok(Some(in_key_order(keys.len(), by_set, &batch, found)))
+    }
+}

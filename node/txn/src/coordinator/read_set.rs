@@ -1,0 +1,322 @@
+//! What a transaction has read and locked in one replica set, with a log of the part that a savepoint can take back.
+//!
+//! Only transactions below SERIALIZABLE keep a log: their reads serve constraints and locks, so they lose their meaning
+//! with the writes that are rolled back. System keys never enter it. An entry that leaves the log becomes permanent,
+//! which is always safe. A key that stays locked for writing or in shared mode stays in the read set.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::spans::{SPANS_SEARCHED_MAX, SPANS_SMALL, SpanSet};
+use crate::protocol::{LockClaims, LockMode, LockRelease, Search, Span, Tenure, is_system_key};
+
+/// A longer log is made permanent.
+const LOG_MAX: usize = 32_768;
+/// The bytes of the keys that a commit can claim in [`LockMode::KeyShare`].
+const KEY_SHARE_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Debug)]
+enum Entry {
+    Read(Span),
+    /// A key that was read under a lock.
+    Locked(Bytes),
+    /// The first key share on a key.
+    KeyShare(Bytes),
+    /// The first guard on a key.
+    Guard(Bytes),
+    /// A request that may have locked a key.
+    Asked(Bytes, LockMode),
+    /// The first lock for removal.
+    RemovalTenure,
+}
+
+impl Entry {
+    fn span(&self) -> Option<Span> {
+        match self {
+            Entry::Read(span) => Some(span.clone()),
+            Entry::Locked(key) => Some(Span::key(key.clone())),
+            _ => None,
+        }
+    }
+}
+
+/// See the module's text.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadSet {
+    permanent: SpanSet,
+    /// The newest savepoint that can be rolled back to, if reads are logged.
+    savepoint: Option<u64>,
+    log: Vec<Entry>,
+    /// Ascending savepoints, each with the position of the first entry after it.
+    starts: Vec<(u64, usize)>,
+    /// The keys of the request for locks that has not been answered.
+    asking: Vec<(Bytes, LockMode)>,
+    key_shares: BTreeSet<Bytes>,
+    key_share_bytes: usize,
+    guards: BTreeSet<Bytes>,
+    /// The tenure that the commit relies on.
+    pub(crate) tenure: Option<Tenure>,
+    /// The tenure in which the first row was locked for removal.
+    removal_tenure: Option<Tenure>,
+    /// The commit relies on that tenure too.
+    pub(crate) relies_on_removals: bool,
+}
+
+impl ReadSet {
+    pub(crate) fn within(savepoint: Option<u64>) -> ReadSet {
+        ReadSet { savepoint, ..ReadSet::default() }
+    }
+
+    /// Whether there are no spans to validate.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.permanent.is_empty() && !self.log.iter().any(|entry| matches!(entry, Entry::Read(_) | Entry::Locked(_)))
+    }
+
+    /// False only if no span contains any of the keys. Many spans are not searched.
+    pub(crate) fn may_contain_any<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
+        keys.any(|key| self.may_contain(key, SPANS_SEARCHED_MAX))
+    }
+
+    /// See [`SpanSet::may_contain`].
+    pub(crate) fn may_contain(&self, key: &Bytes, searched_max: usize) -> bool {
+        let contains = |entry: &Entry| match entry {
+            Entry::Read(span) => span.contains(key),
+            Entry::Locked(locked) => locked == key,
+            _ => false,
+        };
+        self.permanent.may_contain(key, searched_max) || self.log.len() > searched_max || self.log.iter().any(contains)
+    }
+
+    pub(crate) fn is_small(&self) -> bool {
+        self.permanent.is_small() && self.log.len() <= SPANS_SMALL
+    }
+
+    pub(crate) fn point(&mut self, key: Bytes) {
+        self.add(is_system_key(&key), Entry::Read(Span::key(key)));
+    }
+
+    /// Keys of `[start, end)`; nothing if the range is empty.
+    pub(crate) fn range(&mut self, start: Bytes, end: Bytes) {
+        if start < end {
+            self.add(is_system_key(&start), Entry::Read(Span::range(start, end)));
+        }
+    }
+
+    pub(crate) fn locked(&mut self, key: Bytes) {
+        self.add(is_system_key(&key), Entry::Locked(key));
+    }
+
+    pub(crate) fn search(&mut self, search: Search) {
+        self.permanent.search(search);
+    }
+
+    pub(crate) fn searches(&self) -> &[Search] {
+        self.permanent.searches()
+    }
+
+    /// See [`SpanSet::take_points`]. Writes that a savepoint takes back are not staged, so the log is left alone.
+    pub(crate) fn take_points<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Span> {
+        self.permanent.take_points(keys)
+    }
+
+    /// The spans that have no condition.
+    pub(crate) fn plain(&mut self) -> Vec<Span> {
+        let mut spans = self.permanent.plain();
+        spans.extend(self.log.iter().filter_map(Entry::span));
+        spans
+    }
+
+    /// See [`SpanSet::tidied`].
+    pub(crate) fn tidied(&mut self) -> Vec<Span> {
+        self.settle();
+        self.permanent.tidied()
+    }
+
+    /// Whether the commit can claim these keys too.
+    pub(crate) fn has_room_for_key_shares(&self, keys: &[Bytes]) -> bool {
+        let new = keys.iter().filter(|key| !self.key_shares.contains(*key));
+        self.key_share_bytes + new.map(Bytes::len).sum::<usize>() <= KEY_SHARE_BYTES_MAX
+    }
+
+    pub(crate) fn key_share(&mut self, key: &Bytes) {
+        if self.key_shares.insert(key.clone()) {
+            self.key_share_bytes += key.len();
+            self.add(false, Entry::KeyShare(key.clone()));
+        }
+    }
+
+    pub(crate) fn guard(&mut self, key: &Bytes) {
+        if self.guards.insert(key.clone()) {
+            self.add(false, Entry::Guard(key.clone()));
+        }
+    }
+
+    pub(crate) fn locked_for_removal(&mut self, tenure: Tenure) {
+        if self.removal_tenure.is_none() {
+            self.removal_tenure = Some(tenure);
+            self.add(false, Entry::RemovalTenure);
+        }
+    }
+
+    /// Whether the commit relies on locks here.
+    pub(crate) fn has_claims(&self) -> bool {
+        !self.key_shares.is_empty() || !self.guards.is_empty()
+    }
+
+    pub(crate) fn claims(&self) -> LockClaims {
+        let tenures =
+            [self.tenure.filter(|_| self.has_claims()), self.removal_tenure.filter(|_| self.relies_on_removals)];
+        // If they differ, the older one has ended and the commit must fail.
+        let tenure = tenures.into_iter().flatten().min_by_key(|tenure| (tenure.term, tenure.number));
+        LockClaims { tenure, key_shares: self.key_shares.iter().cloned().collect() }
+    }
+
+    /// To be called before a request for locks is sent, so that a savepoint releases them even if it fails.
+    pub(crate) fn ask(&mut self, keys: &[Bytes], mode: LockMode) {
+        self.log_unanswered();
+        if self.savepoint.is_some() && !matches!(mode, LockMode::Unlocked | LockMode::Probe) {
+            self.asking.extend(keys.iter().filter(|key| !is_system_key(key)).map(|key| (key.clone(), mode)));
+        }
+    }
+
+    /// The response to the last request is being recorded.
+    pub(crate) fn answered(&mut self) {
+        self.asking.clear();
+    }
+
+    fn log_unanswered(&mut self) {
+        for (key, mode) in std::mem::take(&mut self.asking) {
+            self.add(false, Entry::Asked(key, mode));
+        }
+    }
+
+    fn add(&mut self, is_permanent: bool, entry: Entry) {
+        let Some(savepoint) = self.savepoint.filter(|_| !is_permanent) else { return self.keep(entry) };
+        if self.log.len() == LOG_MAX {
+            self.settle();
+        }
+        if self.starts.last().is_none_or(|(last, _)| *last != savepoint) {
+            self.starts.push((savepoint, self.log.len()));
+        }
+        self.log.push(entry);
+    }
+
+    fn keep(&mut self, entry: Entry) {
+        match entry {
+            Entry::Read(Span { start, end: Some(end) }) => self.permanent.range(start, end),
+            Entry::Read(Span { start, end: None }) => self.permanent.point(start),
+            Entry::Locked(key) => self.permanent.locked(key),
+            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Asked(..) | Entry::RemovalTenure => {}
+        }
+    }
+
+    /// Makes the log permanent.
+    fn settle(&mut self) {
+        self.starts.clear();
+        let mut log = std::mem::take(&mut self.log);
+        log.drain(..).for_each(|entry| self.keep(entry));
+        self.log = log;
+    }
+
+    /// Sets the newest savepoint that can be rolled back to. The entries after later ones become its own.
+    pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
+        self.log_unanswered();
+        self.savepoint = savepoint;
+        let Some(savepoint) = savepoint else { return self.settle() };
+        let first = self.starts.partition_point(|(known, _)| *known < savepoint);
+        self.starts.truncate(first + 1);
+        self.starts.iter_mut().skip(first).for_each(|(known, _)| *known = savepoint);
+    }
+
+    /// Takes the entries since the newest savepoint out of the log.
+    fn take_newest(&mut self) -> Vec<Entry> {
+        self.log_unanswered();
+        let start = self.starts.last().filter(|(known, _)| Some(*known) == self.savepoint);
+        self.log.split_off(start.map_or(self.log.len(), |(_, start)| *start))
+    }
+
+    /// Forgets what was read without a lock since the newest savepoint.
+    pub(crate) fn forget_reads(&mut self) {
+        let newest = self.take_newest();
+        self.log.extend(newest.into_iter().filter(|entry| !matches!(entry, Entry::Read(_))));
+    }
+
+    /// Forgets everything since the newest savepoint, and returns the locks that were not held before it. They count
+    /// as unanswered requests until [`ReadSet::answered`] is called.
+    pub(crate) fn forget_locks(&mut self) -> LockRelease {
+        let mut release = LockRelease::default();
+        for entry in self.take_newest() {
+            match entry {
+                Entry::Read(_) => {}
+                Entry::RemovalTenure => (self.removal_tenure, self.relies_on_removals) = (None, false),
+                Entry::KeyShare(key) => {
+                    self.key_shares.remove(&key);
+                    self.key_share_bytes -= key.len();
+                    release.key_shares.push(key);
+                }
+                Entry::Guard(key) => {
+                    self.guards.remove(&key);
+                    release.guards.push(key);
+                }
+                Entry::Asked(key, LockMode::KeyShare) => release.key_shares.push(key),
+                Entry::Asked(key, LockMode::Guard) => release.guards.push(key),
+                Entry::Locked(key) | Entry::Asked(key, _) => release.keys.push(key),
+            }
+        }
+        release.key_shares.retain(|key| !self.key_shares.contains(key));
+        release.guards.retain(|key| !self.guards.contains(key));
+        if !release.keys.is_empty() {
+            let mut keys = BTreeSet::from_iter(release.keys);
+            for entry in &self.log {
+                if let Entry::Locked(older) = entry {
+                    keys.remove(older);
+                }
+            }
+            release.keys = keys.into_iter().collect();
+            self.permanent.retain_outside(&mut release.keys);
+        }
+        self.tenure.take_if(|_| self.key_shares.is_empty() && self.guards.is_empty());
+        let kinds = [
+            (&release.keys, LockMode::Exclusive),
+            (&release.key_shares, LockMode::KeyShare),
+            (&release.guards, LockMode::Guard),
+        ];
+        self.asking =
+            kinds.into_iter().flat_map(|(keys, mode)| keys.iter().map(move |key| (key.clone(), mode))).collect();
+        release
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn b(text: &'static str) -> Bytes {
+        Bytes::from_static(text.as_bytes())
+    }
+
+    #[test]
+    fn a_savepoint_releases_only_the_locks_that_were_first_taken_after_it() {
+        let mut set = ReadSet::default();
+        set.locked(b("permanent"));
+        set.set_savepoint(Some(1));
+        set.locked(b("outer"));
+        set.key_share(&b("parent"));
+        set.set_savepoint(Some(2));
+        set.point(b("read"));
+        set.set_savepoint(Some(3));
+        ["permanent", "outer", "inner"].into_iter().for_each(|key| set.locked(b(key)));
+        ["parent", "other"].into_iter().for_each(|key| set.key_share(&b(key)));
+        set.ask(&[b("unanswered"), b("outer")], LockMode::Removal);
+        set.set_savepoint(Some(2));
+        set.forget_reads();
+        assert!(!set.may_contain(&b("read"), 99) && set.may_contain(&b("inner"), 99));
+        let release = set.forget_locks();
+        assert_eq!((release.keys, release.key_shares), (vec![b("inner"), b("unanswered")], vec![b("other")]));
+        set.answered();
+        assert_eq!(set.forget_locks(), LockRelease::default());
+        assert_eq!(set.claims().key_shares, [b("parent")]);
+        assert_eq!(set.tidied(), [Span::key(b("outer")), Span::key(b("permanent"))]);
+    }
+}

@@ -1,0 +1,157 @@
+//! The locks of foreign keys (rule 31, guards): key shares for the child's side, guards for the parent's, and probes.
+//! All need feature level 4 and a transaction that queues.
+//!
+//! None of these keys joins the read set. A commit claims its key shares, and a commit that has no other evidence also
+//! claims its tenure at the leader. The sets of one call are asked at once and each may wait, in no order.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+
+use super::lock::LockResponse;
+use super::{Locked, Locking, Transaction};
+use crate::coordinator::error::{RetryCause, TxnError};
+use crate::protocol::{LockMode, LockOptions, LockRequest, Operation, SetId, Tenure};
+
+/// The values of some keys of one set; `None` for a key without a row.
+type Values = Vec<Option<Bytes>>;
+
+/// The part of a foreign key check in one set.
+#[derive(Clone, Debug)]
+pub struct KeyCheck {
+    /// The set.
+    pub set: SetId,
+    /// The rows to hold in [`LockMode::KeyShare`]; not empty.
+    pub rows: Vec<Bytes>,
+    /// The keys to read once they are held. The commit validates them.
+    pub reads: Vec<Bytes>,
+}
+
+impl Transaction {
+    /// Has the commit take these keys in [`LockMode::KeyShare`], as far as it can claim more. Sends nothing.
+    pub fn claim_key_shares(&mut self, set: SetId, keys: &[Bytes]) {
+        let at = self.part(set);
+        let spans = &mut self.parts[at].spans;
+        if spans.has_room_for_key_shares(keys) {
+            keys.iter().for_each(|key| spans.key_share(key));
+        }
+    }
+
+    /// Whether the commit can claim key shares on the rows of these checks too.
+    pub fn has_room_for(&mut self, checks: &[KeyCheck]) -> bool {
+        checks.iter().all(|check| {
+            let at = self.part(check.set);
+            self.parts[at].spans.has_room_for_key_shares(&check.rows)
+        })
+    }
+
+    /// Holds rows against removal, and returns the newest values of the reads of each check. Without reads, the
+    /// snapshot moves up to the rows, so that earlier reads which their last writers have changed are a conflict now.
+    pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
+        let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
+        for (number, response) in self.ask_at_once(checks, LockMode::KeyShare).await? {
+            let at = self.part(checks[number].set);
+            checks[number].rows.iter().for_each(|key| self.parts[at].spans.key_share(key));
+            responses.push((number, response));
+        }
+        for (number, response) in responses {
+            let KeyCheck { set, rows, reads } = &checks[number];
+            values[number] = match reads.is_empty() {
+                true => self.complete(*set, rows, LockMode::KeyShare, response).await.map(|_| Values::new())?,
+                false => self.complete(*set, reads, LockMode::Unlocked, response).await?,
+            };
+        }
+        Ok(values)
+    }
+
+    /// Waits until no other transaction holds these keys for removal, and returns their newest values. Nothing is
+    /// locked or validated.
+    pub async fn probe(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<Vec<Values>, TxnError> {
+        let mut values = vec![Values::new(); batch.len()];
+        for (number, response) in self.ask_at_once(&checks_of(batch), LockMode::Probe).await? {
+            values[number] = self.complete(batch[number].0, &batch[number].1, LockMode::Probe, response).await?;
+        }
+        Ok(values)
+    }
+
+    /// Keeps transactions that have read these keys from committing, until this one ends. Those that were committing
+    /// have ended when this returns. The commit fails if a guard is lost.
+    pub async fn guard(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<(), TxnError> {
+        for (number, response) in self.ask_at_once(&checks_of(batch), LockMode::Guard).await? {
+            let (set, keys) = &batch[number];
+            let at = self.part(*set);
+            self.rely_on_tenure(at, response.tenure)?;
+            self.parts[at].spans.answered();
+            keys.iter().for_each(|key| self.parts[at].spans.guard(key));
+        }
+        Ok(())
+    }
+
+    /// Makes the commit fail if a lock that [`Locking::only_rows`] took in [`LockMode::Removal`] in this set has been
+    /// lost. Validation would not notice a key share that another transaction held meanwhile.
+    pub fn rely_on_removal_locks(&mut self, set: SetId) {
+        let at = self.part(set);
+        self.parts[at].spans.relies_on_removals = true;
+    }
+
+    /// Has the commit claim the tenure of a response. Fails if earlier locks belong to another.
+    pub(super) fn rely_on_tenure(&mut self, at: usize, tenure: Option<Tenure>) -> Result<(), TxnError> {
+        let claimed = &mut self.parts[at].spans.tenure;
+        if claimed.is_some() && *claimed != tenure {
+            self.doomed = true;
+            return Err(TxnError::retry(RetryCause::LeaderChanged));
+        }
+        *claimed = tenure;
+        Ok(())
+    }
+
+    /// Records a response, and asks for the keys that it had no room for.
+    async fn complete(
+        &mut self,
+        set: SetId,
+        keys: &[Bytes],
+        mode: LockMode,
+        response: LockResponse,
+    ) -> Result<Values, TxnError> {
+        let (at, how, mut locked) = (self.part(set), Locking { mode, ..Locking::default() }, Vec::new());
+        self.record_locked(at, keys, how, response, &mut locked).await?;
+        locked.extend(self.lock(set, &keys[locked.len()..], how).await?);
+        locked.into_iter().map(Locked::into_value).collect()
+    }
+
+    /// Returns each response with the position of its check. In that order, none lies behind the snapshot that an
+    /// earlier one sets or moves.
+    async fn ask_at_once(
+        &mut self,
+        checks: &[KeyCheck],
+        mode: LockMode,
+    ) -> Result<Vec<(usize, LockResponse)>, TxnError> {
+        self.writable()?;
+        self.await_staging().await?;
+        let (txn, patience) = (self.id(), self.patience(self.shared.config.lock_timeout));
+        let parts = Vec::from_iter(checks.iter().map(|check| self.part(check.set)));
+        for (at, check) in parts.iter().zip(checks).filter(|_| mode != LockMode::Probe) {
+            self.hold(*at);
+            self.parts[*at].spans.ask(&check.rows, mode);
+        }
+        self.round_trips += u64::from(!checks.is_empty());
+        let (this, mut asked) = (&*self, Vec::with_capacity(checks.len()));
+        for (number, (at, check)) in parts.into_iter().zip(checks).enumerate() {
+            let request = move |patience| {
+                let request = LockRequest { patience, keys: check.rows.clone(), mode, skip: false, at: this.snapshot };
+                let options = LockOptions { reads: check.reads.clone(), ..LockOptions::default() };
+                Operation::LockKeys(Box::new((request, options)))
+            };
+            asked.push(async move {
+                let reply = this.await_lock(at, txn, patience, request).await?;
+                LockResponse::of(reply, check.rows.len().max(check.reads.len())).map(|response| (number, response))
+            });
+        }
+        let mut responses = try_join_all(asked).await?;
+        responses.sort_unstable_by_key(|(number, response)| (response.snapshot, *number));
+        Ok(responses)
+    }
+}
+
+fn checks_of(batch: &[(SetId, Vec<Bytes>)]) -> Vec<KeyCheck> {
+    batch.iter().map(|(set, keys)| KeyCheck { set: *set, rows: keys.clone(), reads: Vec::new() }).collect()
+}

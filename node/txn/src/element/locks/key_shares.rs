@@ -1,0 +1,137 @@
+//! The locks that a read set cannot stand for: key shares and guards. Also the release of locks at a savepoint.
+//!
+//! A commit that relies on such a lock names the tenure under which it was granted, and is refused if the leader has
+//! dropped the transaction's locks since. Within a tenure, only a numbered release takes one away.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::LockTable;
+use crate::protocol::{LockMode, LockRelease, Span, TxnId};
+
+/// The number of moves that a leader remembers.
+const MOVES_MAX: usize = 4096;
+
+/// The keys that were last locked in [`LockMode::Move`], each with the transaction that did so.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    by_key: BTreeMap<Bytes, TxnId>,
+    in_order: VecDeque<Bytes>,
+}
+
+impl Moves {
+    pub(super) fn note(&mut self, key: &[u8], txn: TxnId) {
+        // A copy, since it outlives the request whose buffer the key is a slice of.
+        let key = Bytes::copy_from_slice(key);
+        if self.by_key.insert(key.clone(), txn).is_none() {
+            self.in_order.push_back(key);
+        }
+        if self.in_order.len() > MOVES_MAX
+            && let Some(oldest) = self.in_order.pop_front()
+        {
+            self.by_key.remove(&oldest);
+        }
+    }
+}
+
+impl LockTable {
+    /// Whether a transaction is known to have given the row of this key another key.
+    pub(crate) fn has_moved(&self, key: &Bytes, txn: TxnId) -> bool {
+        self.moves.by_key.get(key) == Some(&txn)
+    }
+
+    /// The number of the present tenure of a transaction that holds locks. It is assigned when it is first asked for.
+    pub(crate) fn tenure(&mut self, txn: TxnId) -> Option<u64> {
+        let owner = self.owners.get_mut(&txn)?;
+        self.arrivals += 1;
+        Some(*owner.tenure.get_or_insert(self.arrivals))
+    }
+
+    /// Whether the transaction holds the key in this mode, or in one that is released together with it.
+    pub(crate) fn holds(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> bool {
+        match mode {
+            LockMode::KeyShare => self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn)),
+            _ => self.holder(key) == Some(txn) || self.shares(txn, key),
+        }
+    }
+
+    /// Gives a committing transaction a key share, for which it cannot wait.
+    pub(crate) fn grant_key_share(&mut self, txn: TxnId, key: &Bytes) {
+        self.take_out_of_run(key);
+        self.take(key, (txn, 0), LockMode::KeyShare);
+    }
+
+    /// Another transaction whose key share forbids deleting a key.
+    pub(crate) fn forbids_removal(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
+        self.keys.get(key)?.sharers.iter().copied().find(|sharer| *sharer != txn)
+    }
+
+    pub(super) fn guard(&mut self, txn: TxnId, key: &Bytes) {
+        self.guards.insert((key.clone(), txn));
+        self.owners.entry(txn).or_default().guards.insert(key.clone());
+    }
+
+    /// Whether the transaction guards the key.
+    pub(crate) fn guards(&self, txn: TxnId, key: &Bytes) -> bool {
+        !self.guards.is_empty() && self.guards.contains(&(key.clone(), txn))
+    }
+
+    /// A key of the span that another transaction guards, and that transaction.
+    pub(crate) fn guard_in(&self, span: &Span, txn: TxnId) -> Option<(Bytes, TxnId)> {
+        if self.guards.is_empty() {
+            return None;
+        }
+        let within = self.guards.range((span.start.clone(), TxnId(0))..).take_while(|(key, _)| span.contains(key));
+        within.into_iter().find(|(_, holder)| *holder != txn).cloned()
+    }
+
+    /// Removes them from the keys. The caller sees to the owner's lists, and grants what has become free.
+    pub(super) fn drop_key_shares_and_guards<'k>(
+        &mut self,
+        txn: TxnId,
+        key_shares: impl Iterator<Item = &'k Bytes>,
+        guards: impl Iterator<Item = &'k Bytes>,
+    ) {
+        for key in key_shares {
+            if let Some(lock) = self.keys.get_mut(key) {
+                lock.sharers.remove(&txn);
+            }
+        }
+        for key in guards {
+            self.guards.remove(&(key.clone(), txn));
+        }
+    }
+
+    /// Executes a release, unless it or a later one was executed before.
+    pub(crate) fn release_once(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
+        // Even without locks, so that the number is there when the transaction takes some.
+        let owner = self.owners.entry(txn).or_default();
+        if release.number > owner.released {
+            owner.released = release.number;
+            self.release_some(now, txn, release);
+        }
+    }
+
+    /// Drops some locks and waiting requests of a transaction, and grants what becomes free.
+    pub(crate) fn release_some(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
+        let LockRelease { keys, key_shares, guards, .. } = release;
+        if let Some(owner) = self.owners.get_mut(&txn) {
+            key_shares.iter().for_each(|key| _ = owner.key_shares.remove(key));
+            guards.iter().for_each(|key| _ = owner.guards.remove(key));
+        }
+        self.drop_key_shares_and_guards(txn, key_shares.iter(), guards.iter());
+        let released = BTreeSet::from_iter(keys);
+        self.spans.retain(|lock| !(lock.txn == txn && lock.span.end.is_none() && released.contains(&lock.span.start)));
+        for key in keys.iter().chain(key_shares) {
+            if let Some(lock) = self.keys.get_mut(key) {
+                lock.queue.retain(|waiter| waiter.txn != txn);
+            }
+        }
+        self.release_keys(now, txn, keys);
+        for key in keys.iter().chain(key_shares) {
+            self.grant_key(now, key);
+        }
+    }
+}
