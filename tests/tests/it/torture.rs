@@ -93,6 +93,24 @@ fn nothing_is_found_at_read_committed() {
     assert!(said.starts_with("No anomaly found") && said.contains("Model: read committed"), "{said}");
 }
 
+#[test]
+fn foreign_keys_and_queues_need_no_retry_at_read_committed() {
+    let mut folder = tempfile::Builder::new().prefix("quorate-torture-").disable_cleanup(true).tempdir().unwrap();
+    let line = "run --model read-committed --time 3s --faults none --workloads parent-lock,queue --out";
+    let (code, said) =
+        torture(&[&line.split(' ').collect::<Vec<_>>()[..], &[folder.path().to_str().unwrap()]].concat());
+    assert_eq!(code, 0, "{said}");
+    // A leader that changes loses its locks, which may cost a retry.
+    let chronicle: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(folder.path().join("run.json")).unwrap()).unwrap();
+    let leaders = chronicle["leaders"].as_array().unwrap();
+    for workload in ["parent-lock", "queue"].into_iter().filter(|_| leaders.len() <= 1) {
+        let history = std::fs::read_to_string(folder.path().join(format!("{workload}.jsonl"))).unwrap();
+        assert_eq!(history.lines().find(|line| line.contains(r#""state":"40"#)), None);
+    }
+    folder.disable_cleanup(false);
+}
+
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }

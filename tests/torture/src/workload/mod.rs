@@ -5,6 +5,7 @@ mod bank;
 mod drive;
 mod foreign_key;
 mod join;
+mod parent_lock;
 mod queue;
 mod register;
 mod schema;
@@ -90,6 +91,7 @@ pub const ALL: &[Kind] = &[
     kind::<queue::Queue>(),
     kind::<unique::Unique>(),
     kind::<foreign_key::ForeignKey>(),
+    kind::<parent_lock::ParentLock>(),
     kind::<schema::Schema>(),
     kind::<audit::Audit>(),
     kind::<join::Join>(),

@@ -1,0 +1,144 @@
+//! Children are added while others lock their parent, and delete it if it has none. No child is ever deleted.
+//!
+//! Both foreign keys cascade, so a child that gets past the parent's lock is lost. Only one of them has an index. At
+//! READ COMMITTED, PostgreSQL runs all of this without 40001 or 40P01.
+
+use std::collections::HashSet;
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use serde::{Deserialize, Serialize};
+
+use super::{Table, Workload};
+use crate::check::{Anomalies, Model};
+use crate::client::{Client, Failure};
+use crate::history::{Operation, acknowledged};
+
+/// Operations from one parent to the next.
+const ROUND: i64 = 4;
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "f", content = "value", rename_all = "kebab-case")]
+pub(super) enum Action {
+    AddParent(i64),
+    AddChild {
+        id: i64,
+        parent: i64,
+    },
+    DeleteIfChildless(i64),
+    /// What is there in the end.
+    Audit {
+        parents: Vec<i64>,
+        children: Vec<i64>,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct ParentLock {
+    operations: i64,
+}
+
+impl Workload for ParentLock {
+    const NAME: &str = "parent-lock";
+    const NEEDS_INDEXES: bool = true;
+    type Action = Action;
+
+    fn drop_tables(table: &Table) -> String {
+        format!("DROP TABLE IF EXISTS {table}_child, {table}")
+    }
+
+    fn create(table: &Table) -> Vec<String> {
+        let reference = format!("bigint REFERENCES {table} ON DELETE CASCADE");
+        vec![
+            format!("CREATE TABLE {table} (id bigint PRIMARY KEY, visits bigint DEFAULT 0)"),
+            format!("CREATE TABLE {table}_child (id bigint PRIMARY KEY, indexed {reference}, plain {reference})"),
+            format!("CREATE INDEX ON {table}_child (indexed)"),
+        ]
+    }
+
+    fn next(&mut self, rng: &mut StdRng) -> Action {
+        let id = self.operations;
+        self.operations += 1;
+        // An older one, which is probably there by now.
+        let parent = id - id % ROUND - 3 * ROUND;
+        match id % ROUND {
+            0 => Action::AddParent(id),
+            _ if rng.random_ratio(1, 3) => Action::DeleteIfChildless(parent),
+            _ => Action::AddChild { id, parent },
+        }
+    }
+
+    fn has_written(action: &Action) -> bool {
+        matches!(action, Action::AddParent(_) | Action::AddChild { .. })
+    }
+
+    fn last(&self) -> Vec<Action> {
+        vec![Action::Audit { parents: Vec::new(), children: Vec::new() }]
+    }
+
+    async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
+        match action {
+            Action::AddParent(id) => client.execute(format!("INSERT INTO {table} (id) VALUES ({id})")).await?,
+            Action::AddChild { id, parent } => {
+                let column = if client.rng.random() { "indexed" } else { "plain" };
+                let mut statements = vec![format!("INSERT INTO {table}_child (id, {column}) VALUES ({id}, {parent})")];
+                if client.rng.random() {
+                    statements.push(format!("UPDATE {table} SET visits = visits + 1 WHERE id = {parent}"));
+                }
+                client.batch(statements).await?;
+            }
+            Action::DeleteIfChildless(parent) => {
+                client.begin(false).await?;
+                if client.rows(format!("SELECT id FROM {table} WHERE id = {parent} FOR UPDATE")).await?.is_empty() {
+                    return Ok(());
+                }
+                let children = format!("SELECT id FROM {table}_child WHERE indexed = {parent} OR plain = {parent}");
+                if client.rows(children).await?.is_empty() {
+                    client.dawdle().await;
+                    client.execute(format!("DELETE FROM {table} WHERE id = {parent}")).await?;
+                }
+            }
+            Action::Audit { parents, children } => {
+                client.begin(true).await?;
+                *children = client.numbers(format!("SELECT id FROM {table}_child")).await?;
+                *parents = client.numbers(format!("SELECT id FROM {table}")).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(history: &[Operation<Action>], model: Model, found: &mut Anomalies) {
+        for (audit, action) in acknowledged(history) {
+            let Action::Audit { parents, children } = action else { continue };
+            let (parents, children): (HashSet<_>, HashSet<_>) = (parents.iter().collect(), children.iter().collect());
+            for (at, added) in acknowledged(history) {
+                let Action::AddChild { id, parent } = added else { continue };
+                if children.contains(id) && !parents.contains(parent) {
+                    found.note("orphan", format!("Child {id} names parent {parent}, which is not there."), [at, audit]);
+                }
+                // At REPEATABLE READ, the search for children may use a snapshot from before the lock.
+                if !children.contains(id) && model != Model::RepeatableRead {
+                    found.note("lost", format!("Child {id} was deleted with parent {parent}."), [at, audit]);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::Outcome::{Ok, Unknown};
+    use crate::workload::anomalies;
+
+    #[test]
+    fn lost_children_and_orphans_are_found() {
+        let judge = |added, parents: &[i64], children: &[i64]| {
+            let audit = Action::Audit { parents: parents.into(), children: children.into() };
+            anomalies::<ParentLock>(&[(Action::AddChild { id: 9, parent: 8 }, added), (audit, Ok)])
+        };
+        assert_eq!([judge(Ok, &[8], &[9]), judge(Unknown, &[], &[])], [""; 2]);
+        assert_eq!(judge(Ok, &[], &[]), "lost");
+        assert_eq!(judge(Ok, &[], &[9]), "orphan");
+    }
+}
