@@ -9,6 +9,7 @@
 #   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
 #   make suites   the test suites of Django and SQLAlchemy; fails below 97 %                (ARGS="--library django …")
 #   make regress  PostgreSQL's regression files on both servers; a regression fails         (ARGS="join --update …")
+#   make specs    PostgreSQL's isolation specs on both servers at READ COMMITTED; a score   (ARGS="fk-deadlock …")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
@@ -130,6 +131,10 @@ suites: build
 .PHONY: regress
 regress: build
 	@exec tests/regress/run --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: specs
+specs: build
+	@exec tests/regress/run specs --quorate "$(BIN)/quorate" $(ARGS)
 
 # The cheapest checks come first.
 .PHONY: check check-text check-clippy check-docs

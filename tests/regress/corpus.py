@@ -53,7 +53,14 @@ class RegressionFile:
 
 def download() -> Path:
     """Returns the cache folder that holds sql/ and data/."""
-    return cached("regress/files", f"{PACKAGE} {VERSION}", _unpack_source)
+    members = ["*/src/test/regress/sql", "*/src/test/regress/data"]
+    return cached("regress/files", f"{PACKAGE} {VERSION}", lambda target: _unpack_source(target, members))
+
+
+def download_specs() -> Path:
+    """Returns the cache folder that holds the isolation specs."""
+    members = ["*/src/test/isolation/specs"]
+    return cached("regress/specs", f"{PACKAGE} {VERSION}", lambda target: _unpack_source(target, members)) / "specs"
 
 
 def load(folder: Path, name: str) -> RegressionFile:
@@ -84,7 +91,7 @@ def _needed_setup(setup: list[Statement], statements: list[Statement]) -> list[S
     return needed[::-1]
 
 
-def _unpack_source(target: Path) -> None:
+def _unpack_source(target: Path, patterns: list[str]) -> None:
     with private_apt("deb-src") as apt:
         offered = re.findall(r"(?m)^Version: (\S+)", apt.cache("showsrc", "--only-source", PACKAGE))
         if not offered:
@@ -95,5 +102,5 @@ def _unpack_source(target: Path) -> None:
             print(f"Debian no longer offers {PACKAGE} {VERSION}; using {version}.", file=sys.stderr)
         apt.get("source", "--download-only", "--only-source", f"{PACKAGE}={version}")
         (archive,) = apt.folder.glob("*.orig.tar.*[!c]")
-        members = ["--wildcards", "*/src/test/regress/sql", "*/src/test/regress/data"]
+        members = ["--wildcards", *patterns]
         run(["tar", "--extract", "--no-same-owner", "--strip-components=4", "--file", archive, *members], cwd=target)
