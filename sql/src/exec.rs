@@ -7,6 +7,7 @@
 mod aggregate;
 mod bitmap;
 mod blocking;
+mod children;
 mod collected;
 pub mod context;
 pub mod copy;
