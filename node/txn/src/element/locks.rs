@@ -190,7 +190,7 @@ impl LockTable {
         self.shares(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
     }
 
-    /// Those whom a request of this arrival has to wait for. The key is in no run.
+    /// The transactions for which a request of this arrival has to wait. The key is in no run.
     fn blockers<'a>(
         &'a self,
         key: &'a Bytes,
@@ -325,14 +325,21 @@ impl LockTable {
         self.grant_spans(now, |span| keys.iter().any(|key| span.contains(key)));
     }
 
-    /// Drops the locks on keys that their holder has staged, unless somebody waits for them, or they hold back those who use a table.
-    pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, keys: impl Iterator<Item = &'k Bytes> + Clone) {
+    /// Drops the locks on keys that their holder has staged, each with whether it is deleted. Locks stay on system keys
+    /// and where somebody waits. So do those that exclude key shares, which only a staged deletion would keep out.
+    pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, writes: impl Iterator<Item = (&'k Bytes, bool)>) {
         let Some(owner) = self.owners.get_mut(&txn) else { return };
         if self.spans.iter().any(|lock| lock.waiting.is_some()) {
             return;
         }
-        self.staged += self.runs.release_keys(txn, keys.clone()) as u64;
-        for key in keys.filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
+        let excludes_key_shares = |key: &Bytes| match self.runs.holder(key, None) {
+            Some(_) => self.runs.excludes_key_shares(key),
+            None => self.keys.get(key).is_some_and(|lock| lock.excludes_key_shares),
+        };
+        let keys =
+            Vec::from_iter(writes.filter_map(|(key, deletes)| (deletes || !excludes_key_shares(key)).then_some(key)));
+        self.staged += self.runs.release_keys(txn, keys.iter().copied()) as u64;
+        for key in keys.into_iter().filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
             if owner.keys.remove(key) {
                 self.staged += 1;
                 if let Some(lock) = self.keys.remove(key).filter(|lock| !lock.sharers.is_empty()) {

@@ -73,7 +73,7 @@ impl ReplicaSet {
                 if applied == Applied::Done
                     && let Some(leader) = &mut self.state.lock().leader
                 {
-                    leader.locks.release_staged(txn, writes.iter().map(|write| &write.key));
+                    leader.locks.release_staged(txn, writes.iter().map(|write| (&write.key, write.value.is_none())));
                 }
                 crate::failpoint::hit("element.after_stage");
                 answer(applied)

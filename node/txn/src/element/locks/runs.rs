@@ -215,7 +215,9 @@ mod tests {
                         waiting.push(tables.each_mut().map(|table| table.lock_shared(now, txn, &patience, &span)));
                     }
                     6 => tables.iter_mut().for_each(|table| table.release_keys(now, txn, &keys)),
-                    7 => tables.iter_mut().for_each(|table| table.release_staged(txn, keys.iter())),
+                    7 => tables
+                        .iter_mut()
+                        .for_each(|table| table.release_staged(txn, keys.iter().map(|key| (key, step % 2 == 0)))),
                     8 => tables.iter_mut().for_each(|table| table.release(now, txn)),
                     _ => tables.iter_mut().for_each(|table| table.expire(now, Duration::from_millis(100), &|_| false)),
                 }
