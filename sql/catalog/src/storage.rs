@@ -437,7 +437,7 @@ pub trait Transaction: Send {
     fn savepoint(&mut self, number: u64);
     /// Forgets a savepoint and those after it.
     fn release(&mut self, savepoint: u64);
-    /// Takes back what was written since a savepoint, changes of the catalog included; the savepoint stays, those after
+    /// Rolls back what was written since a savepoint, changes of the catalog included; the savepoint stays, those after
     /// it are forgotten. Locks stay held. At SERIALIZABLE, what was read stays to be validated.
     ///
     /// # Errors

@@ -304,7 +304,7 @@ fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placeme
     values.iter().map(|values| span(values).map(|span| (span.placement, span.range.start))).collect()
 }
 
-/// Those that no parent has, each once. Nothing is locked.
+/// The keys that no parent has, each once. Nothing is locked.
 pub(super) async fn without_parent(
     link: Link<'_>,
     all: Vec<Row>,

@@ -42,7 +42,7 @@ impl SessionTransaction {
         };
         let checks = Vec::from_iter(by_set.iter().map(check));
         let is_worth_locking = self.weak.is_some() || self.repeats || rows.len() > UNLOCKED_PARENTS_MAX;
-        if !is_worth_locking || self.optimistic.is_some() || !self.txn.has_room_for(&checks) {
+        if !is_worth_locking || self.optimistic.is_some() || !self.txn.can_claim(&checks) {
             if !is_worth_locking || self.optimistic.is_some() {
                 checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));
             }

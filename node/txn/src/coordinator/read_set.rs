@@ -1,4 +1,4 @@
-//! What a transaction has read and locked in one replica set, with a log of the part that a savepoint can take back.
+//! The reads and locks of a transaction in one replica set, with a log of the part that a savepoint can roll back.
 //!
 //! Only transactions below SERIALIZABLE keep a log: their reads serve constraints and locks, so they lose their meaning
 //! with the writes that are rolled back. System keys never enter it. An entry that leaves the log becomes permanent,
@@ -26,7 +26,7 @@ enum Entry {
     /// The first guard on a key.
     Guard(Bytes),
     /// A request that may have locked a key.
-    Asked(Bytes, LockMode),
+    Requested(Bytes, LockMode),
     /// The first lock for removal.
     RemovalTenure,
 }
@@ -51,7 +51,7 @@ pub(crate) struct ReadSet {
     /// Ascending savepoints, each with the position of the first entry after it.
     starts: Vec<(u64, usize)>,
     /// The keys of the request for locks that has not been answered.
-    asking: Vec<(Bytes, LockMode)>,
+    requested: Vec<(Bytes, LockMode)>,
     key_shares: BTreeSet<Bytes>,
     key_share_bytes: usize,
     guards: BTreeSet<Bytes>,
@@ -115,7 +115,7 @@ impl ReadSet {
         self.permanent.searches()
     }
 
-    /// See [`SpanSet::take_points`]. Writes that a savepoint takes back are not staged, so the log is left alone.
+    /// See [`SpanSet::take_points`]. Writes that a savepoint rolls back are not staged, so the log is left alone.
     pub(crate) fn take_points<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Span> {
         self.permanent.take_points(keys)
     }
@@ -134,7 +134,7 @@ impl ReadSet {
     }
 
     /// Whether the commit can claim these keys too.
-    pub(crate) fn has_room_for_key_shares(&self, keys: &[Bytes]) -> bool {
+    pub(crate) fn can_claim_key_shares(&self, keys: &[Bytes]) -> bool {
         let new = keys.iter().filter(|key| !self.key_shares.contains(*key));
         self.key_share_bytes + new.map(Bytes::len).sum::<usize>() <= KEY_SHARE_BYTES_MAX
     }
@@ -173,21 +173,21 @@ impl ReadSet {
     }
 
     /// To be called before a request for locks is sent, so that a savepoint releases them even if it fails.
-    pub(crate) fn ask(&mut self, keys: &[Bytes], mode: LockMode) {
-        self.log_unanswered();
+    pub(crate) fn record_request(&mut self, keys: &[Bytes], mode: LockMode) {
+        self.log_pending_request();
         if self.savepoint.is_some() && !matches!(mode, LockMode::Unlocked | LockMode::Probe) {
-            self.asking.extend(keys.iter().filter(|key| !is_system_key(key)).map(|key| (key.clone(), mode)));
+            self.requested.extend(keys.iter().filter(|key| !is_system_key(key)).map(|key| (key.clone(), mode)));
         }
     }
 
     /// The response to the last request is being recorded.
-    pub(crate) fn answered(&mut self) {
-        self.asking.clear();
+    pub(crate) fn record_response(&mut self) {
+        self.requested.clear();
     }
 
-    fn log_unanswered(&mut self) {
-        for (key, mode) in std::mem::take(&mut self.asking) {
-            self.add(false, Entry::Asked(key, mode));
+    fn log_pending_request(&mut self) {
+        for (key, mode) in std::mem::take(&mut self.requested) {
+            self.add(false, Entry::Requested(key, mode));
         }
     }
 
@@ -207,7 +207,7 @@ impl ReadSet {
             Entry::Read(Span { start, end: Some(end) }) => self.permanent.range(start, end),
             Entry::Read(Span { start, end: None }) => self.permanent.point(start),
             Entry::Locked(key) => self.permanent.locked(key),
-            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Asked(..) | Entry::RemovalTenure => {}
+            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Requested(..) | Entry::RemovalTenure => {}
         }
     }
 
@@ -221,7 +221,7 @@ impl ReadSet {
 
     /// Sets the newest savepoint that can be rolled back to. The entries after later ones become its own.
     pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
-        self.log_unanswered();
+        self.log_pending_request();
         self.savepoint = savepoint;
         let Some(savepoint) = savepoint else { return self.settle() };
         let first = self.starts.partition_point(|(known, _)| *known < savepoint);
@@ -231,7 +231,7 @@ impl ReadSet {
 
     /// Takes the entries since the newest savepoint out of the log.
     fn take_newest(&mut self) -> Vec<Entry> {
-        self.log_unanswered();
+        self.log_pending_request();
         let start = self.starts.last().filter(|(known, _)| Some(*known) == self.savepoint);
         self.log.split_off(start.map_or(self.log.len(), |(_, start)| *start))
     }
@@ -243,7 +243,7 @@ impl ReadSet {
     }
 
     /// Forgets everything since the newest savepoint, and returns the locks that were not held before it. They count
-    /// as unanswered requests until [`ReadSet::answered`] is called.
+    /// as unanswered requests until [`ReadSet::record_response`] is called.
     pub(crate) fn forget_locks(&mut self) -> LockRelease {
         let mut release = LockRelease::default();
         for entry in self.take_newest() {
@@ -259,9 +259,9 @@ impl ReadSet {
                     self.guards.remove(&key);
                     release.guards.push(key);
                 }
-                Entry::Asked(key, LockMode::KeyShare) => release.key_shares.push(key),
-                Entry::Asked(key, LockMode::Guard) => release.guards.push(key),
-                Entry::Locked(key) | Entry::Asked(key, _) => release.keys.push(key),
+                Entry::Requested(key, LockMode::KeyShare) => release.key_shares.push(key),
+                Entry::Requested(key, LockMode::Guard) => release.guards.push(key),
+                Entry::Locked(key) | Entry::Requested(key, _) => release.keys.push(key),
             }
         }
         release.key_shares.retain(|key| !self.key_shares.contains(key));
@@ -282,7 +282,7 @@ impl ReadSet {
             (&release.key_shares, LockMode::KeyShare),
             (&release.guards, LockMode::Guard),
         ];
-        self.asking =
+        self.requested =
             kinds.into_iter().flat_map(|(keys, mode)| keys.iter().map(move |key| (key.clone(), mode))).collect();
         release
     }
@@ -308,13 +308,13 @@ mod tests {
         set.set_savepoint(Some(3));
         ["permanent", "outer", "inner"].into_iter().for_each(|key| set.locked(b(key)));
         ["parent", "other"].into_iter().for_each(|key| set.key_share(&b(key)));
-        set.ask(&[b("unanswered"), b("outer")], LockMode::Removal);
+        set.record_request(&[b("unanswered"), b("outer")], LockMode::Removal);
         set.set_savepoint(Some(2));
         set.forget_reads();
         assert!(!set.may_contain(&b("read"), 99) && set.may_contain(&b("inner"), 99));
         let release = set.forget_locks();
         assert_eq!((release.keys, release.key_shares), (vec![b("inner"), b("unanswered")], vec![b("other")]));
-        set.answered();
+        set.record_response();
         assert_eq!(set.forget_locks(), LockRelease::default());
         assert_eq!(set.claims().key_shares, [b("parent")]);
         assert_eq!(set.tidied(), [Span::key(b("outer")), Span::key(b("permanent"))]);

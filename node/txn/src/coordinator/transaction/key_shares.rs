@@ -2,7 +2,7 @@
 //! All need feature level 4 and a transaction that queues.
 //!
 //! None of these keys joins the read set. A commit claims its key shares, and a commit that has no other evidence also
-//! claims its tenure at the leader. The sets of one call are asked at once and each may wait, in no order.
+//! claims its tenure at the leader. The sets of one call get their requests at once and each may wait, in no order.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -31,16 +31,16 @@ impl Transaction {
     pub fn claim_key_shares(&mut self, set: SetId, keys: &[Bytes]) {
         let at = self.part(set);
         let spans = &mut self.parts[at].spans;
-        if spans.has_room_for_key_shares(keys) {
+        if spans.can_claim_key_shares(keys) {
             keys.iter().for_each(|key| spans.key_share(key));
         }
     }
 
     /// Whether the commit can claim key shares on the rows of these checks too.
-    pub fn has_room_for(&mut self, checks: &[KeyCheck]) -> bool {
+    pub fn can_claim(&mut self, checks: &[KeyCheck]) -> bool {
         checks.iter().all(|check| {
             let at = self.part(check.set);
-            self.parts[at].spans.has_room_for_key_shares(&check.rows)
+            self.parts[at].spans.can_claim_key_shares(&check.rows)
         })
     }
 
@@ -48,7 +48,7 @@ impl Transaction {
     /// snapshot moves up to the rows, so that earlier reads which their last writers have changed are a conflict now.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
-        for (number, response) in self.ask_at_once(checks, LockMode::KeyShare).await? {
+        for (number, response) in self.request_all(checks, LockMode::KeyShare).await? {
             let at = self.part(checks[number].set);
             checks[number].rows.iter().for_each(|key| self.parts[at].spans.key_share(key));
             responses.push((number, response));
@@ -67,7 +67,7 @@ impl Transaction {
     /// locked or validated.
     pub async fn probe(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<Vec<Values>, TxnError> {
         let mut values = vec![Values::new(); batch.len()];
-        for (number, response) in self.ask_at_once(&checks_of(batch), LockMode::Probe).await? {
+        for (number, response) in self.request_all(&checks_of(batch), LockMode::Probe).await? {
             values[number] = self.complete(batch[number].0, &batch[number].1, LockMode::Probe, response).await?;
         }
         Ok(values)
@@ -76,11 +76,11 @@ impl Transaction {
     /// Keeps transactions that have read these keys from committing, until this one ends. Those that were committing
     /// have ended when this returns. The commit fails if a guard is lost.
     pub async fn guard(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<(), TxnError> {
-        for (number, response) in self.ask_at_once(&checks_of(batch), LockMode::Guard).await? {
+        for (number, response) in self.request_all(&checks_of(batch), LockMode::Guard).await? {
             let (set, keys) = &batch[number];
             let at = self.part(*set);
             self.rely_on_tenure(at, response.tenure)?;
-            self.parts[at].spans.answered();
+            self.parts[at].spans.record_response();
             keys.iter().for_each(|key| self.parts[at].spans.guard(key));
         }
         Ok(())
@@ -104,7 +104,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Records a response, and asks for the keys that it had no room for.
+    /// Records a response, and requests the keys that did not fit into it.
     async fn complete(
         &mut self,
         set: SetId,
@@ -120,7 +120,7 @@ impl Transaction {
 
     /// Returns each response with the position of its check. In that order, none lies behind the snapshot that an
     /// earlier one sets or moves.
-    async fn ask_at_once(
+    async fn request_all(
         &mut self,
         checks: &[KeyCheck],
         mode: LockMode,
@@ -131,22 +131,22 @@ impl Transaction {
         let parts = Vec::from_iter(checks.iter().map(|check| self.part(check.set)));
         for (at, check) in parts.iter().zip(checks).filter(|_| mode != LockMode::Probe) {
             self.hold(*at);
-            self.parts[*at].spans.ask(&check.rows, mode);
+            self.parts[*at].spans.record_request(&check.rows, mode);
         }
         self.round_trips += u64::from(!checks.is_empty());
-        let (this, mut asked) = (&*self, Vec::with_capacity(checks.len()));
+        let (this, mut pending) = (&*self, Vec::with_capacity(checks.len()));
         for (number, (at, check)) in parts.into_iter().zip(checks).enumerate() {
             let request = move |patience| {
                 let request = LockRequest { patience, keys: check.rows.clone(), mode, skip: false, at: this.snapshot };
                 let options = LockOptions { reads: check.reads.clone(), ..LockOptions::default() };
                 Operation::LockKeys(Box::new((request, options)))
             };
-            asked.push(async move {
+            pending.push(async move {
                 let reply = this.await_lock(at, txn, patience, request).await?;
                 LockResponse::of(reply, check.rows.len().max(check.reads.len())).map(|response| (number, response))
             });
         }
-        let mut responses = try_join_all(asked).await?;
+        let mut responses = try_join_all(pending).await?;
         responses.sort_unstable_by_key(|(number, response)| (response.snapshot, *number));
         Ok(responses)
     }

@@ -140,7 +140,7 @@ impl Transaction {
     /// [`Transaction::lock_get`] in any way.
     pub async fn lock(&mut self, set: SetId, keys: &[Bytes], mut how: Locking<'_>) -> Result<Vec<Locked>, TxnError> {
         let at = self.part(set);
-        if how.mode == LockMode::KeyShare && !self.parts[at].spans.has_room_for_key_shares(keys) {
+        if how.mode == LockMode::KeyShare && !self.parts[at].spans.can_claim_key_shares(keys) {
             how.mode = LockMode::Shared;
         }
         if how.mode == LockMode::Shared {
@@ -170,7 +170,7 @@ impl Transaction {
         if staged.is_some_and(|staged| keys.iter().any(|key| staged.contains(key))) {
             Box::pin(self.await_staging()).await?;
         }
-        let response = self.ask_for_keys(at, keys, how).await;
+        let response = self.request_keys(at, keys, how).await;
         if response.is_err() {
             // A refused batch ends the transaction at its leader, and is the error to report.
             Box::pin(self.await_staging()).await?;
@@ -240,7 +240,7 @@ impl Transaction {
             }
         }
         let part = &mut self.parts[at];
-        part.spans.answered();
+        part.spans.record_response();
         if let Some(tenure) =
             tenure.filter(|_| how.mode == LockMode::Removal && rows.iter().flatten().any(|row| how.binds(row)))
         {
@@ -267,7 +267,7 @@ impl Transaction {
         Ok(())
     }
 
-    async fn ask_for_keys(&mut self, at: usize, keys: &[Bytes], how: Locking<'_>) -> Result<LockResponse, TxnError> {
+    async fn request_keys(&mut self, at: usize, keys: &[Bytes], how: Locking<'_>) -> Result<LockResponse, TxnError> {
         let (queues, snapshot) = (self.options.queues, self.snapshot);
         if !queues && (how.mode != LockMode::Exclusive || how.skip || how.seen_in.is_some() || how.only_rows) {
             return Err(TxnError::Fatal("a transaction that does not queue locks in one way only".into()));
@@ -276,7 +276,7 @@ impl Transaction {
             true => how.request(patience, keys, snapshot),
             false => Operation::Lock { patience, keys: keys.to_vec() },
         };
-        self.parts[at].spans.ask(keys, how.mode);
+        self.parts[at].spans.record_request(keys, how.mode);
         LockResponse::of(self.wait_for_lock(at, request).await?, keys.len())
     }
 

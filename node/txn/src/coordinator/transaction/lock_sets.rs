@@ -175,7 +175,7 @@ impl Transaction {
         let patience = Patience { holds_locks: true, ..self.patience(self.shared.config.lock_timeout) };
         for (at, keys) in requests {
             self.hold(*at);
-            self.parts[*at].spans.ask(keys, how.mode);
+            self.parts[*at].spans.record_request(keys, how.mode);
         }
         self.round_trips += 1;
         let (this, mut responses) = (&*self, Vec::with_capacity(requests.len()));

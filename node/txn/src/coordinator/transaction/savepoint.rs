@@ -1,8 +1,8 @@
 //! Savepoints: what was written since one of them is taken back, from the buffers.
 //!
 //! At SERIALIZABLE, locks stay held and reads stay to be validated: the client has seen answers that rest on them.
-//! Below, a transaction can have both taken back too. What was staged cannot be taken back, so writes that a savepoint
-//! takes back are staged last, when they alone are above `transaction_memory`; then the savepoint is *crossed*, and
+//! Below, a transaction can roll back both too. Staged writes cannot be rolled back, so writes that a savepoint
+//! rolls back are staged last, when they alone are above `transaction_memory`; then the savepoint is *crossed*, and
 //! going back to it is refused.
 
 use super::Transaction;
@@ -83,7 +83,7 @@ impl Transaction {
         // The fate of a release is unknown, so no later lock could be relied on.
         self.doomed |= released.is_err();
         self.round_trips += round_trips;
-        self.parts.iter_mut().for_each(|part| part.spans.answered());
+        self.parts.iter_mut().for_each(|part| part.spans.record_response());
         released.map(drop)
     }
 
