@@ -22,7 +22,7 @@
 53200 SELECT array_agg(repeat(g::text, 100000) ORDER BY g) FROM generate_series(1, 30000) g
 53200 SELECT count(DISTINCT repeat(g::text, 100000)) FROM generate_series(1, 30000) g
 53200 SELECT max(length(s)) FROM (SELECT string_agg(repeat('x', 5000000), '') OVER (ORDER BY g) AS s FROM generate_series(1, 30000) g) w
-53200 SELECT max(v), max(n) FROM (SELECT repeat(g::text, 10000) AS v, count(*) OVER () AS n FROM generate_series(1, 300000) g) w
+53200 SELECT max(n) FROM (SELECT count(*) OVER (ORDER BY repeat(g::text, 10000)) AS n FROM generate_series(1, 300000) g) w
 53200 SELECT ARRAY(SELECT repeat(g::text, 1000) FROM generate_series(1, 3000000) g)
 53200 WITH RECURSIVE r(v) AS (SELECT 'x'::text UNION ALL SELECT v || v FROM r) SELECT max(length(v)) FROM r
 53200 SELECT count(DISTINCT v || g) FROM (SELECT repeat('x', 5000000) AS v, 1 AS k) s JOIN generate_series(1, 100000) g ON k = sign(g)
