@@ -92,9 +92,9 @@ impl LockOptions {
 pub struct LockedKeys {
     /// A safe snapshot at which the rows are the newest.
     pub snapshot: Timestamp,
-    /// What a replica must have applied to read at it; may be [`super::UNSETTLED`].
+    /// The log index that a replica must have applied to read at `snapshot`; may be [`super::UNSETTLED`].
     pub index: LogIndex,
-    /// So much is enough to read system keys at it.
+    /// The log index that is enough to read system keys at `snapshot`.
     pub system_index: LogIndex,
     /// `None` for a key that was passed over.
     pub rows: Vec<Option<LockedRow>>,

@@ -26,7 +26,7 @@ pub(super) enum Action {
         parent: i64,
     },
     DeleteIfChildless(i64),
-    /// What is there in the end.
+    /// The parents and children that exist at the end of the run.
     Audit {
         parents: Vec<i64>,
         children: Vec<i64>,
