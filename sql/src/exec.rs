@@ -71,9 +71,9 @@ pub use write::{Written, change, insert};
 
 use self::spill::SpoolSpace;
 use crate::error::{Error, SqlState};
-use crate::plan::binder::Prerequisite;
-use crate::plan::expression::{Scope, Slot};
-use crate::plan::{Body, Plan};
+use crate::logical::expression::{Scope, Slot};
+use crate::physical::statement::{Body, Prerequisite};
+use crate::plan::Plan;
 use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value, row_memory};
 
@@ -224,7 +224,7 @@ impl Run {
     /// The first `most` rows of a query.
     async fn collect(
         &self,
-        select: &crate::plan::select::SelectPlan,
+        select: &crate::physical::select::SelectPlan,
         transaction: &mut dyn Transaction,
         most: usize,
     ) -> Result<Vec<Row>, Error> {

@@ -5,16 +5,16 @@
 //! types → parse → catalog → functions → plan → sql        (each crate uses only those to its left)
 //! ```
 //!
-//! A [`session`] receives a statement's text, [`parse`] builds its syntax tree, [`plan`] resolves names and types
-//! against the [`catalog`] and chooses access paths, and [`exec`] runs the plan in a transaction. Plans are cached by
-//! statement text.
+//! A [`session`] receives a statement's text, [`parse`] builds its syntax tree, the [`planner`] resolves names and
+//! types against the [`catalog`] and chooses access paths, and [`exec`] runs the [`plan`] in a transaction. Plans are
+//! cached by statement text.
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
 pub use quorate_sql_catalog::{board, catalog, context, databases, settings, statistics, storage, table_statistics};
 pub use quorate_sql_functions::{cast, functions};
 pub use quorate_sql_parse::parse;
-pub use quorate_sql_plan::{plan, program, virtual_tables};
+pub use quorate_sql_plan::{bind, logical, physical, plan, planner, print, program, virtual_tables};
 use quorate_sql_types::{answer, cancel};
 pub use quorate_sql_types::{corrections, error, format, key, keywords, row, types, value};
 

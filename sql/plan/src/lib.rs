@@ -1,5 +1,9 @@
-//! The binder and planner ([`plan`]), the system tables ([`virtual_tables`]), and the pushdown plans that replicas
-//! run during a scan ([`program`]).
+//! The planner, the system tables ([`virtual_tables`]), and the pushdown plans that replicas run during a scan
+//! ([`program`]). The [`planner`] runs its stages:
+//!
+//! ```text
+//! syntax tree ─bind→ logical ─optimize→ physical, within a plan ─print→ EXPLAIN
+//! ```
 //!
 //! Planning reads a catalog snapshot and never touches storage, so a plan can be cached with its statement.
 //!
@@ -16,6 +20,17 @@ use quorate_sql_types::{answer, cancel, corrections, error, extended, format, ke
 
 pub mod virtual_tables;
 
-pub mod plan;
+pub mod logical;
+
+pub mod bind;
+pub mod physical;
 
 pub mod program;
+
+mod optimize;
+
+pub mod plan;
+
+pub mod print;
+
+pub mod planner;

@@ -23,9 +23,9 @@ pub use wire::{decode_error, encode_error};
 
 use crate::databases::Ctype;
 use crate::error::Error;
-use crate::plan::expression::Expr;
-use crate::plan::level::AggregateCall;
-use crate::plan::portable::{self, Call, Fixed, Form, Takes};
+use crate::logical::expression::Expr;
+use crate::logical::relational::AggregateCall;
+use crate::physical::portable::{self, Call, Fixed, Form, Takes};
 use crate::row::RowCodec;
 use crate::types::Type;
 use crate::value::{Row, TimeZone, Value};

@@ -11,8 +11,8 @@ pub(super) use table::Aggregation;
 use super::Frame;
 use super::key_index::PREFETCH_ROWS;
 use crate::error::Error;
-use crate::plan::expression::Expr;
-use crate::plan::select::Grouping;
+use crate::logical::expression::Expr;
+use crate::logical::query::Grouping;
 use crate::program;
 use crate::value::{Row, Value};
 

@@ -5,8 +5,8 @@ use super::aggregate::{Aggregation, Groups};
 use super::profile::Meter;
 use super::spill::{SortedRows, Sorter};
 use crate::error::Error;
-use crate::plan::explain::Stage;
-use crate::plan::select::SelectPlan;
+use crate::physical::measurements::Stage;
+use crate::physical::select::SelectPlan;
 use crate::value::Row;
 
 /// The last such stage of a query, or else its grouping, once it has had all rows.

@@ -15,8 +15,8 @@ use super::{Reader, StatementContext};
 use crate::catalog::{Index, Link, Role};
 use crate::error::Error;
 use crate::key;
-use crate::plan::access::Access;
-use crate::plan::index_path::Span;
+use crate::physical::access::Access;
+use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::Row;
 

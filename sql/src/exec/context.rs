@@ -13,6 +13,7 @@ use super::deferred::Deferred;
 use super::routines::{Nesting, RoutineState, TopLevel};
 use super::spill::{Spool, SpoolSpace};
 use super::waits::{Request, Waits};
+use crate::bind::binder::Binder;
 use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
@@ -27,7 +28,6 @@ use crate::keywords::quote_ident;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
-use crate::plan::binder::Binder;
 use crate::scratch::Scratch;
 use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, Settings, View, check_privilege};
@@ -414,7 +414,7 @@ impl EvalContext for StatementContext {
     }
 
     fn routine_body(&self, routine: &crate::catalog::Routine) -> Result<crate::parse::ddl::RoutineBody, Error> {
-        crate::plan::sql_routine::Definition::new(routine, &self.catalog, self).present_body()
+        crate::planner::sql_routine::definition::Definition::new(routine, &self.catalog, self).present_body()
     }
 
     fn policy_definition(&self, table: &Table, condition: &crate::catalog::PolicyCondition) -> Option<String> {

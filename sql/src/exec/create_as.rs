@@ -9,15 +9,15 @@ pub(super) use materialized::{become_view_owner, fill_view};
 
 use super::{Run, StatementContext, ddl, insert};
 use crate::answer::{CommandTag, Notice};
+use crate::bind::expressions::collation::stored_collation;
 use crate::catalog::Table;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
+use crate::logical::expression::Expr;
 use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule, Timing};
 use crate::parse::{Ddl, TableName, type_references};
-use crate::plan::collation::stored_collation;
-use crate::plan::expression::Expr;
-use crate::plan::select::SelectPlan;
-use crate::plan::write::{InsertPlan, InsertSource};
+use crate::physical::select::SelectPlan;
+use crate::physical::statement::{InsertPlan, InsertSource};
 use crate::storage::Transaction;
 
 const TAG: &str = "CREATE TABLE AS";

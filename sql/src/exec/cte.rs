@@ -1,4 +1,4 @@
-//! Runs [materialized CTEs](crate::plan::cte).
+//! Runs [materialized CTEs](crate::logical::cte).
 //!
 //! Each reference has a position in the CTE's spool. The one that reaches the end pulls the next batch from the query,
 //! so a CTE runs only as far as it is read.
@@ -13,8 +13,9 @@ use super::spill::{Spool, SpoolSpace};
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
-use crate::plan::cte::{Cte, CteId, CteScan};
-use crate::plan::operator::With;
+use crate::logical::cte::{CteId, CteScan};
+use crate::physical::operator::With;
+use crate::physical::select::Cte;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 

@@ -44,7 +44,7 @@ use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::Change;
-use crate::plan::access::Access;
+use crate::physical::access::Access;
 use crate::storage::{ReadExtent, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
 /// Runs a statement, which is `alone` if it is all of its transaction. What it gives back is to be done after the commit.

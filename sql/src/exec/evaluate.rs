@@ -13,12 +13,13 @@ use super::source::polled_deeper;
 use super::{Frame, Reader, Run, StatementContext, routines};
 use crate::error::Error;
 use crate::functions::{Volatility, domain_violation, logic};
+use crate::logical::domains::DomainCondition;
+use crate::logical::expression::{Expr, Scope, Slot};
+use crate::logical::init_plan::Timing;
+use crate::logical::routine_call::{Callee, call_result};
 use crate::parse::parse_in;
+use crate::physical::statement::{Calling, Prerequisite};
 use crate::plan::Plan;
-use crate::plan::binder::Prerequisite;
-use crate::plan::expression::{Expr, Scope, Slot};
-use crate::plan::init_calls::{Calling, Timing};
-use crate::plan::routine_call::{Callee, DomainCondition, call_result};
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 

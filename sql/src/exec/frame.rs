@@ -6,7 +6,7 @@ use super::Run;
 use super::cte::LocalCtes;
 use super::spill::Spool;
 use crate::error::Error;
-use crate::plan::expression::{Scope, Slot};
+use crate::logical::expression::{Scope, Slot};
 
 /// A statement's execution, with the arguments that the operators around a plan have bound for it.
 #[derive(Clone, Copy)]

@@ -26,9 +26,9 @@ use super::source::fetch;
 use crate::catalog::{Catalog, Description, Index, Table};
 use crate::corrections::Semantics;
 use crate::error::Error;
+use crate::logical::expression::Scope;
 use crate::parse::ddl::SequenceOptions;
-use crate::plan::access::Access;
-use crate::plan::expression::Scope;
+use crate::physical::access::Access;
 use crate::storage::system_rows::{BUILDS, PLACE_OF_BUILDS, SystemRow, decode, encode};
 use crate::storage::{
     Database, Placement, ReadExtent, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,

@@ -14,8 +14,8 @@ use super::source::{Found, read_rows};
 use crate::catalog::{Index, Table, split_entry_value};
 use crate::error::Error;
 use crate::key;
-use crate::plan::access::{Access, Path};
-use crate::plan::index_path::{IndexPath, Span};
+use crate::physical::access::{Access, Path};
+use crate::physical::index_path::{IndexPath, Span};
 use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow};
 
 /// The entries of some spans, one span after the other. The beginnings of many spans are read with one request.

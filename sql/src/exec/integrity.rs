@@ -23,8 +23,8 @@ use crate::catalog::definition::column_list;
 use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::Action;
-use crate::plan::access::Access;
-use crate::plan::index_path::Span;
+use crate::physical::access::Access;
+use crate::physical::index_path::Span;
 use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 

@@ -10,8 +10,8 @@ use std::hint::black_box;
 
 use foldhash::fast::RandomState;
 
-use crate::plan::expression::Expr;
-use crate::plan::join_filter::column_of;
+use crate::logical::expression::Expr;
+use crate::physical::join_filter::column_of;
 use crate::value::{Row, Value};
 
 /// The rows to prefetch for at once. What they load must stay in the CPU's cache until it is used.

@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::source::{Found, read_rows};
 use super::{Frame, Reader, Run, SelectStream};
+use crate::bind::names::find_table;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::{LockTables, TableLock};
-use crate::plan::access::Access;
-use crate::plan::locking::LockedRows;
-use crate::plan::names::find_table;
+use crate::physical::access::Access;
+use crate::physical::select::LockedRows;
 use crate::storage::system_rows::SystemRow;
 use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};

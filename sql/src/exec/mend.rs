@@ -13,12 +13,12 @@ use super::index_reader::rows_named;
 use super::routines::CALL_TIMED_OUT;
 use super::source::{Found, KEYS_AT_ONCE, TableRows, fetch};
 use super::{Build, StatementContext};
+use crate::bind::name_scope::Clause;
 use crate::catalog::{Column, Index, Table};
 use crate::error::Error;
-use crate::plan::access::Access;
-use crate::plan::expression::Scope;
-use crate::plan::name_scope::Clause;
-use crate::plan::target::{BoundIndex, Record};
+use crate::logical::expression::Scope;
+use crate::logical::target::{BoundIndex, Record};
+use crate::physical::access::Access;
 use crate::storage::{
     Placement, ReadExtent, ReadMode, Scan, StoredRow, Transaction, TransactionOptions, current_catalog, repeated,
 };

@@ -13,8 +13,9 @@ use super::write::{Changes, Written};
 use super::{Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::{Error, SqlState};
-use crate::plan::merge::{MergePlan, RowAction};
-use crate::plan::routine_call::Calls as _;
+use crate::logical::routine_call::Calls as _;
+use crate::logical::statement::RowAction;
+use crate::physical::statement::MergePlan;
 use crate::storage::{RowLock, Transaction};
 use crate::value::{Row, Value};
 

@@ -1,4 +1,4 @@
-//! The executor's operators ([`crate::plan::operator`]).
+//! The executor's operators ([`crate::physical::operator`]).
 //!
 //! As with [`SelectStream`], an operator's state is kept apart from its plan, and both are pulled a batch at a time. A
 //! batch may be empty. `demand` is the number of rows that the consumer expects to need: an operator may return more, but
@@ -30,8 +30,8 @@ use super::reader::Reader;
 use super::window::WindowState;
 use super::{BATCH_BYTES, BATCH_ROWS, Frame, SelectStream};
 use crate::error::Error;
-use crate::plan::operator::Operator;
-use crate::plan::select::SelectPlan;
+use crate::physical::operator::Operator;
+use crate::physical::select::SelectPlan;
 use crate::value::Row;
 
 /// The next rows of an operator; `None` at the end.

@@ -11,9 +11,9 @@ use super::triggers::{TriggerQueue, Triggers};
 use super::{Run, StatementEnd};
 use crate::error::Error;
 use crate::key;
+use crate::logical::partitions::{LeafTarget, Routing};
+use crate::logical::target::Target;
 use crate::parse::ddl::TriggerEvent;
-use crate::plan::partitions::{LeafTarget, Routing};
-use crate::plan::target::Target;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 

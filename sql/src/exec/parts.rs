@@ -12,9 +12,8 @@ use super::write::{Written, change, insert};
 use super::{Run, SelectStream, StatementEnd};
 use crate::cancel::yield_now;
 use crate::error::Error;
-use crate::plan::Body;
-use crate::plan::binder::Prerequisite;
-use crate::plan::expression::Slot;
+use crate::logical::expression::Slot;
+use crate::physical::statement::{Body, Prerequisite};
 use crate::storage::{Database, Transaction, WriteMark};
 
 /// Keeps a mark in effect until it is dropped, also by an error or a cancellation.

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use super::{Run, SelectStream, change, insert, merge, run_parts};
 use crate::error::Error;
-use crate::plan::Body;
-use crate::plan::explain::{Explanation, Measurements, PlanActuals, Stage, Timing};
+use crate::physical::measurements::{Measurements, PlanActuals, Stage, Timing};
+use crate::physical::statement::Body;
+use crate::plan::Explanation;
 use crate::storage::{Database, ReadCounters, Transaction};
 use crate::value::Row;
 

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use super::Frame;
 use crate::context::EvalContext as _;
 use crate::error::Error;
-use crate::plan::access::Access;
-use crate::plan::expression::Expr;
-use crate::plan::portable::{self, Takes};
-use crate::plan::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree};
-use crate::plan::select::{SelectPlan, Source};
+use crate::logical::expression::Expr;
+use crate::physical::access::Access;
+use crate::physical::portable::{self, Takes};
+use crate::physical::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree};
+use crate::physical::select::{SelectPlan, Source};
 use crate::program::{self, KeyFilter, Parts, Wanted};
 use crate::value::Row;
 

@@ -18,7 +18,7 @@ use super::cte::{self, CteRequest};
 use super::{Meter, Run, evaluate};
 use crate::error::Error;
 use crate::exec::waits::{Response, Wait};
-use crate::plan::routine_call::Callee;
+use crate::logical::routine_call::Callee;
 use crate::storage::{Placement, RangeRows, RangeScan, ReadMode, Scan, ScanCursor, ScanPage, Transaction};
 use crate::value::{Row, Value};
 

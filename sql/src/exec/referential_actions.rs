@@ -21,8 +21,8 @@ use crate::cast::{Cast, CastContext, resolve_cast};
 use crate::catalog::{Link, Table};
 use crate::error::{Error, SqlState};
 use crate::key::encode_key;
+use crate::logical::expression::Expr;
 use crate::parse::ddl::{Action, TriggerEvent};
-use crate::plan::expression::Expr;
 use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
 use crate::value::{Row, Value};
 

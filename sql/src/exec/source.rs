@@ -17,12 +17,13 @@ use super::{BATCH_ROWS, Frame, Reader, SelectStream, StatementContext};
 use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
 use crate::key;
-use crate::plan::Body;
-use crate::plan::access::{Access, KeyValues, Path, RangePath};
-use crate::plan::expression::Expr;
-use crate::plan::select::{SelectPlan, Source};
-use crate::plan::series::Series;
-use crate::plan::system_lookup::SystemLookup;
+use crate::logical::conditions::KeyValues;
+use crate::logical::expression::Expr;
+use crate::logical::series::Series;
+use crate::physical::access::{Access, Path, RangePath};
+use crate::physical::select::{SelectPlan, Source};
+use crate::physical::statement::Body;
+use crate::physical::system_lookup::SystemLookup;
 use crate::statistics::TableUse;
 use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
@@ -124,11 +125,10 @@ impl SourceState {
             Source::Operator(operator) => {
                 SourceState::Operator(Box::new(deeper(|| OperatorState::new(operator, run, limit))?))
             }
-            Source::Relational(_) => return Err(Error::internal("a query was not planned")),
         })
     }
 
-    /// The stream that a key filter [goes to](crate::plan::join_filter::Origin::Input).
+    /// The stream that a key filter [goes to](crate::physical::join_filter::Origin::Input).
     pub(super) fn first_input(&mut self) -> Option<&mut SelectStream> {
         match self {
             SourceState::Subquery(stream) => Some(stream),
@@ -302,8 +302,8 @@ impl TableReader {
                 "Historical rows are read-only and cannot be locked.",
             ));
         }
-        if !access.policies.is_empty() || access.table.is_partitioned() {
-            return Err(Error::internal("the policies or partitions of a table were not planned"));
+        if access.table.is_partitioned() {
+            return Err(Error::internal("the partitions of a table were not planned"));
         }
         let is_whole = access.path.is_full_scan();
         let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };

@@ -22,9 +22,9 @@ use super::routines::trigger_call::{TriggerCall, call_trigger};
 use super::{Run, StatementContext, evaluate};
 use crate::catalog::{Table, Trigger};
 use crate::error::{Error, SqlState};
+use crate::logical::target::Target;
 use crate::parse::ddl::{TriggerEvent, TriggerTime};
-use crate::plan::Body;
-use crate::plan::target::Target;
+use crate::physical::statement::Body;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 

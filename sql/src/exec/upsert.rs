@@ -19,10 +19,10 @@ use super::write::Changes;
 use super::{Frame, Reader, StatementContext};
 use crate::catalog::Index;
 use crate::error::{Error, SqlState};
-use crate::plan::access::Access;
-use crate::plan::expression::{Expr, Scope};
-use crate::plan::target::Target;
-use crate::plan::upsert::Upsert;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::Target;
+use crate::physical::access::Access;
+use crate::physical::statement::Upsert;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, StoredRow, Transaction};
 use crate::value::{Row, Value};
 

@@ -6,8 +6,8 @@ use super::StatementContext;
 use super::source::{KEYS_AT_ONCE, TableRows};
 use crate::catalog::{Index, Role, Table};
 use crate::error::Error;
-use crate::plan::access::Access;
-use crate::plan::expression::Scope;
+use crate::logical::expression::Scope;
+use crate::physical::access::Access;
 use crate::storage::{ReadExtent, ReadMode, Scan, Transaction, TransactionOptions, current_catalog};
 
 /// How an index compares with its table.

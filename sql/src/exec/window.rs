@@ -19,9 +19,9 @@ use super::spill::{SortedRows, Sorter};
 use super::{BATCH_BYTES, BATCH_ROWS, Frame, Reader, SelectStream};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
-use crate::plan::level::WindowCall;
-use crate::plan::operator::Window;
-use crate::plan::select::SortKey;
+use crate::logical::query::SortKey;
+use crate::logical::relational::WindowCall;
+use crate::physical::operator::Window;
 use crate::value::{Row, Value, row_memory};
 
 /// The last pass, once the input has been read.

@@ -33,14 +33,14 @@ use super::triggers::{Triggers, already_modified};
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
+use crate::logical::expression::Expr;
+use crate::logical::routine_call::Calls;
+use crate::logical::statement::{CheckStage, Returning};
+use crate::logical::target::Target;
 use crate::parse::ddl::TriggerEvent;
-use crate::plan::explain::{CHANGE_SCAN, Stage};
-use crate::plan::expression::Expr;
-use crate::plan::routine_call::Calls;
-use crate::plan::select::{SelectPlan, Source};
-use crate::plan::target::Target;
-use crate::plan::views::CheckStage;
-use crate::plan::write::{ChangePlan, InsertPlan, InsertSource, Returning};
+use crate::physical::measurements::{CHANGE_SCAN, Stage};
+use crate::physical::select::{SelectPlan, Source};
+use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource};
 use crate::storage::{Placement, ReadMode, RowLock, Scan, Transaction};
 use crate::value::{Row, Value, row_memory};
 
@@ -60,7 +60,7 @@ pub struct Written {
 pub(super) struct Changes<'a> {
     writer: RowWriter,
     returning: Option<&'a Returning>,
-    pub(super) checks: &'a [crate::plan::views::RowCheck],
+    pub(super) checks: &'a [crate::physical::statement::RowCheck],
     pub(super) run: &'a Run,
     written: Written,
     /// Bytes of RETURNING's rows.
@@ -445,7 +445,7 @@ fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
         Source::Table(access) => access.table.id == table || access.table.parent.is_some(),
         Source::Subquery(inner, _) => goes_on_reading(inner, table),
-        Source::Relational(_) | Source::Operator(_) | Source::Locked(_) | Source::Cte(_) => true,
+        Source::Operator(_) | Source::Locked(_) | Source::Cte(_) => true,
         _ => false,
     }
 }

@@ -12,7 +12,7 @@ use crate::cancel::yield_now;
 use crate::catalog::{Index, Statistics, Table};
 use crate::error::Error;
 use crate::key::STORAGE_ID_LENGTH;
-use crate::plan::access::codec;
+use crate::logical::target::codec;
 use crate::storage::StoredRow;
 use crate::table_statistics::{ColumnStatistics, TableStatistics};
 use crate::value::Value;

@@ -9,13 +9,13 @@ use super::statement::{End, Surroundings, interrupted};
 use super::streams::{Execution, RowStream};
 use super::transaction::Block;
 use crate::answer::{CommandTag, Notice};
+use crate::bind::binder::Binder;
+use crate::bind::queries::past::meaning;
 use crate::cancel::interruptible;
 use crate::error::{Error, SqlState};
+use crate::logical::expression::Scope;
 use crate::parse::{Statement, TransactionModes};
-use crate::plan::binder::Binder;
-use crate::plan::expression::Scope;
-use crate::plan::past::meaning;
-use crate::plan::utility_columns;
+use crate::physical::statement::utility_columns;
 use crate::storage::{Durability, Past};
 use crate::value::Value;
 

@@ -8,7 +8,7 @@ use super::statement::End;
 use super::streams::Execution;
 use crate::error::{Error, SqlState};
 use crate::parse::{Explain, Parsed, Statement};
-use crate::plan::explain::columns;
+use crate::print::explain::columns;
 use crate::types::Type;
 
 /// The statement, if it is EXPLAIN EXECUTE.

@@ -17,11 +17,12 @@ use crate::error::Error;
 use crate::exec::statement::authorize;
 use crate::exec::{Run, StatementContext};
 use crate::key;
-use crate::plan::access::{KeyValues, Path};
-use crate::plan::expression::{Expr, Scope};
-use crate::plan::target::{BoundIndex, Target};
-use crate::plan::write::{ChangePlan, InsertPlan, InsertSource};
-use crate::plan::{Body, Plan};
+use crate::logical::conditions::KeyValues;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::{BoundIndex, Target};
+use crate::physical::access::Path;
+use crate::physical::statement::{Body, ChangePlan, InsertPlan, InsertSource};
+use crate::plan::Plan;
 use crate::storage::{Isolation, Placement, RowLock, Transaction};
 use crate::value::Value;
 

@@ -21,7 +21,7 @@ use crate::exec::routines::{ReadPoint, TopLevel};
 use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::valid;
 use crate::exec::{Frame, Reader, Run, SelectStream};
-use crate::plan::Body;
+use crate::physical::statement::Body;
 use crate::storage::DetachedView;
 use crate::value::Row;
 

@@ -10,13 +10,13 @@ use super::prepared::{Compiled, Prepared};
 use super::statement::interrupted;
 use super::streams::{Execution, RowStream};
 use crate::answer::{Column, CommandTag, Notice};
+use crate::bind::binder::Binder;
+use crate::bind::name_scope::Clause;
 use crate::cancel::interruptible;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
-use crate::plan::binder::Binder;
-use crate::plan::name_scope::Clause;
 use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -162,7 +162,7 @@ impl Session {
             let catalog = self.current_catalog().await?;
             let context = self.surroundings().context(&catalog, self.now());
             for table in tables {
-                crate::plan::names::find_table(&catalog, &context, table)?;
+                crate::bind::names::find_table(&catalog, &context, table)?;
             }
         }
         let message = "VACUUM does nothing here: old row versions are removed in the background";

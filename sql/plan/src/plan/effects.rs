@@ -1,10 +1,10 @@
 //! The effects of a plan besides its result. They decide how the session runs it.
 
-use super::Body;
-use super::binder::{Binder, Prerequisite};
+use crate::bind::binder::Binder;
 use crate::catalog::{Catalog, Part, Table};
 use crate::parse::Statement;
 use crate::parse::ddl::{Change, RoutineVolatility};
+use crate::physical::statement::Body;
 
 /// The effects of a statement with all its parts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,16 +35,13 @@ pub struct Effects {
 
 impl Effects {
     /// The effects of plain EXPLAIN, which runs nothing.
-    pub(super) fn of_explain() -> Effects {
+    pub(crate) fn of_explain() -> Effects {
         Effects { is_utility: true, ..Effects::default() }
     }
 
-    pub(super) fn of(body: &Body, binder: &Binder<'_>) -> Effects {
-        let parts = binder.prerequisites.iter().filter_map(|it| match it {
-            Prerequisite::Part(part) => Some(&part.body),
-            _ => None,
-        });
-        let targets = || parts.clone().chain([body]).filter_map(Body::target);
+    /// `bodies` are those of the statement's parts, and its own `body`.
+    pub(crate) fn of(body: &Body, bodies: &[&Body], binder: &Binder<'_>) -> Effects {
+        let targets = || bodies.iter().filter_map(|body| body.target());
         let (writers, locks) = (targets().count(), binder.locking > 0);
         let writes_stored = targets().any(|table| !table.is_temporary());
         let locks_stored = locks && binder.tables.iter().any(|table| !table.is_temporary());
@@ -59,7 +56,7 @@ impl Effects {
         };
         let mut called = Vec::from_iter(binder.routines.iter().map(|routine| routine.volatility));
         if binder.catalog.has_routines() {
-            parts.clone().chain([body]).for_each(|body| add_implied_calls(body, binder.catalog, &mut called));
+            bodies.iter().for_each(|body| add_implied_calls(body, binder.catalog, &mut called));
         }
         let runs_code = matches!(body, Body::Utility(it) if matches!(**it, Statement::Call(_) | Statement::Do(_)));
         let calls_volatile = runs_code || called.contains(&RoutineVolatility::Volatile);

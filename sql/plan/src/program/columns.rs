@@ -2,7 +2,7 @@
 
 use super::kernel::Compiler;
 use crate::error::Error;
-use crate::plan::expression::{Expr, Scope};
+use crate::logical::expression::{Expr, Scope};
 use crate::row::{RowCodec, RowView};
 use crate::value::Value;
 

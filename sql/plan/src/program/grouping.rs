@@ -11,8 +11,8 @@ use super::kernel::{Miss, Scalar};
 use super::wire::put;
 use crate::error::Error;
 use crate::functions::Accumulator;
-use crate::plan::expression::Expr;
-use crate::plan::level::AggregateCall;
+use crate::logical::expression::Expr;
+use crate::logical::relational::AggregateCall;
 use crate::row::{Field, Location, RowView};
 use crate::value::{Row, Value, row_memory};
 

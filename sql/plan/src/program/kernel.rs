@@ -8,7 +8,7 @@
 use std::cmp::Ordering;
 
 use crate::functions::{BinaryFn, BinaryOp};
-use crate::plan::expression::Expr;
+use crate::logical::expression::Expr;
 use crate::row::{Field, Location, RowCodec, RowView, stored_decimal, stored_integer};
 use crate::types::Type;
 use crate::value::{Numeric, USECS_PER_DAY, Value};

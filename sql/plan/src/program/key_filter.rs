@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::kernel::{Class, Compiler};
 use super::wire::{Raw, damaged, put, take};
 use crate::error::Error;
-use crate::plan::expression::Expr;
+use crate::logical::expression::Expr;
 use crate::row::{Field, Location, RowView, stored_integer};
 use crate::value::Value;
 

@@ -13,8 +13,8 @@ use crate::corrections::Semantics;
 use crate::databases::Ctype;
 use crate::error::Error;
 use crate::format::FormatSettings;
-use crate::plan::access::conjuncts;
-use crate::plan::expression::{Expr, Scope};
+use crate::logical::conditions::conjuncts;
+use crate::logical::expression::{Expr, Scope};
 use crate::row::RowCodec;
 use crate::value::{Row, Value};
 

@@ -3,8 +3,8 @@
 use super::*;
 use crate::context::testing::test_context;
 use crate::functions::{BinaryOp, resolve_aggregate, resolve_binary, resolve_function};
-use crate::plan::expression::Scope;
-use crate::plan::portable::{call_travels, travels};
+use crate::logical::expression::Scope;
+use crate::physical::portable::{call_travels, travels};
 use crate::value::{Array, Interval, Numeric};
 
 fn number(text: &str) -> Value {

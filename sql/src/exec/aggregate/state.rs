@@ -9,9 +9,9 @@ use foldhash::fast::RandomState;
 use crate::error::Error;
 use crate::exec::spill::{SortedRows, sort_rows};
 use crate::functions::Accumulator;
-use crate::plan::expression::Scope;
-use crate::plan::level::AggregateCall;
-use crate::plan::select::SortKey;
+use crate::logical::expression::Scope;
+use crate::logical::query::SortKey;
+use crate::logical::relational::AggregateCall;
 use crate::value::{Row, Value, row_memory};
 
 /// The memory of a hash set's entry besides its row.

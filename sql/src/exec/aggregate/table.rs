@@ -16,8 +16,8 @@ use crate::error::Error;
 use crate::exec::key_index::KeyIndex;
 use crate::exec::spill::{Partitions, Reservation, SortedRows, Sorter, Spool};
 use crate::exec::{BATCH_BYTES, BATCH_ROWS, Frame};
-use crate::plan::level::AggregateCall;
-use crate::plan::select::Grouping;
+use crate::logical::query::Grouping;
+use crate::logical::relational::AggregateCall;
 use crate::program::Partial;
 use crate::value::{Row, Value, row_memory};
 

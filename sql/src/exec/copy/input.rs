@@ -6,7 +6,7 @@ use crate::exec::StatementContext;
 use crate::format::copy::{CopyReader, Record};
 use crate::format::copy_binary::BinaryReader;
 use crate::format::{Charset, FormatSettings, decode_binary, decode_text};
-use crate::plan::write::CopyInPlan;
+use crate::logical::statement::CopyInPlan;
 use crate::types::Type;
 use crate::value::{Row, Value};
 

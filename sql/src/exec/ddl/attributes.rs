@@ -9,7 +9,7 @@ use super::user_types::with_dependents;
 use crate::catalog::{Address, Object, Part, Table, TypeDefinition, TypeKind};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{AttributeChange, ColumnDefinition, RoutineBody};
-use crate::plan::sql_routine;
+use crate::planner::sql_routine;
 use crate::types::Type;
 
 /// The deepest nesting of composite types.

@@ -2,6 +2,7 @@
 
 use super::Editor;
 use super::names::{refuse_hidden_row, unqualify_columns};
+use crate::bind::name_scope::Clause;
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate::StoredEvaluator;
@@ -10,7 +11,6 @@ use crate::exec::row_limits;
 use crate::format::{FormatSettings, encode_text};
 use crate::parse::ddl::{ColumnChange, ColumnDefinition, Filling, Generated, SequenceOptions};
 use crate::parse::stored;
-use crate::plan::name_scope::Clause;
 
 fn column_error(code: SqlState, table: &Table, column: &str, what: &str) -> Error {
     Error::new(code, format!("column \"{column}\" of relation \"{}\" {what}", table.name))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::names::admit_constraint;
+use crate::bind::name_scope::Clause;
 use crate::catalog::{Check, Constraint, ForeignKey, Index, Reference, Role, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
@@ -14,8 +15,7 @@ use crate::exec::source::TableRows;
 use crate::parse::ddl::{
     Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, Rule, Timing,
 };
-use crate::plan::access::Access;
-use crate::plan::name_scope::Clause;
+use crate::physical::access::Access;
 use crate::storage::{Transaction, current_catalog};
 use crate::value::Value;
 

@@ -2,12 +2,12 @@
 
 use super::Editor;
 use super::user_types::with_dependents;
+use crate::bind::name_scope::Clause;
 use crate::catalog::{Catalog, Check, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate::StoredEvaluator;
+use crate::logical::expression::Expr;
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Filling, Rule};
-use crate::plan::expression::Expr;
-use crate::plan::name_scope::Clause;
 use crate::types::Type;
 
 /// The most domains that can be based on one another.

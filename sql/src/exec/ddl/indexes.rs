@@ -1,14 +1,14 @@
 //! Making indexes and filling them.
 
 use super::Editor;
+use crate::bind::name_scope::Clause;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, admit_key};
 use crate::error::{Error, SqlState};
 use crate::exec::index_build::ExternalSort;
 use crate::exec::old_rows::of_old_row;
+use crate::logical::expression::Scope;
 use crate::parse::TableName;
 use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
-use crate::plan::expression::Scope;
-use crate::plan::name_scope::Clause;
 use crate::storage::Scan;
 use crate::types::Type;
 use crate::virtual_tables::operator_class_name;

@@ -2,6 +2,7 @@
 
 use super::Editor;
 use super::user_types::with_dependents;
+use crate::bind::names::no_table;
 use crate::catalog::{Catalog, Constraint, Description, Object, Role, SchemaName, Table, no_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
@@ -9,7 +10,6 @@ use crate::parse::ddl::{Change, RelationKind};
 use crate::parse::privileges::Owned;
 use crate::parse::type_references::{Name, with_names};
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
-use crate::plan::names::no_table;
 use crate::virtual_tables::{Resolved, VirtualTable, resolve};
 
 /// The OID of a relation that was `found`, or 42809 if it is of another kind.

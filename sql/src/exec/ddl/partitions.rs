@@ -15,9 +15,9 @@ use inheritance::Scope as InheritanceScope;
 use super::Editor;
 use crate::catalog::{Partition, PartitionParent, Partitioning, Table};
 use crate::error::{Error, SqlState};
+use crate::logical::expression::Scope;
 use crate::parse::TableName;
 use crate::parse::ddl::{PartitionAction, PartitionBound, RelationKind};
-use crate::plan::expression::Scope;
 
 /// The deepest nesting of partitions. Plans and DDL recurse through the levels.
 const LEVELS_MAX: usize = 16;

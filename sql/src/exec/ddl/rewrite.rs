@@ -12,8 +12,8 @@ use crate::exec::index_build::ExternalSort;
 use crate::exec::old_rows::of_old_row;
 use crate::exec::row_writer::{KeyCheck, RowWriter};
 use crate::key;
-use crate::plan::access::codec;
-use crate::plan::expression::Expr;
+use crate::logical::expression::Expr;
+use crate::logical::target::codec;
 use crate::storage::{Placement, Scan, StoredRow};
 use crate::value::Value;
 

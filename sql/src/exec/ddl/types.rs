@@ -1,15 +1,15 @@
 //! Changing the types of columns: all of one statement together, each new value from the old row.
 
 use super::Editor;
+use crate::bind::expressions::collation::recorded_collation;
+use crate::bind::name_scope::Clause;
 use crate::catalog::{Address, Column, Part, Table, admit_key};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
+use crate::logical::expression::Expr;
 use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
 use crate::parse::stored;
 use crate::parse::type_references::stored_name;
-use crate::plan::collation::recorded_collation;
-use crate::plan::expression::Expr;
-use crate::plan::name_scope::Clause;
 use crate::types::Type;
 
 /// Whether every value of one type is, as it is stored, a value of the other.

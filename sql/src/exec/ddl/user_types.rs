@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::attributes::{check_size, size};
+use crate::bind::expressions::collation::recorded_collation;
 use crate::catalog::{
     Catalog, CatalogType, Description, Labels, Object, SchemaName, Table, TypeDefinition, TypeKind, temporary,
 };
@@ -16,7 +17,6 @@ use crate::parse::TableName;
 use crate::parse::ddl::{ColumnDefinition, LabelChange, NewType, TypeAction, TypeName, TypeStatement};
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
-use crate::plan::collation::recorded_collation;
 use crate::types::Type;
 
 /// The ids of the given objects, and of all that depend on them directly or through types.

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::names::of_kind;
+use crate::bind::expressions::collation::stored_collation;
+use crate::bind::views::definition::ViewDefinition;
 use crate::catalog::{Address, Catalog, Column, Distribution, Part, Table, View};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
@@ -13,8 +15,6 @@ use crate::parse::ddl::{
     ViewOption, is_temporary_schema,
 };
 use crate::parse::privileges::ObjectKind;
-use crate::plan::collation::stored_collation;
-use crate::plan::views::ViewDefinition;
 
 /// Whether a view becomes temporary because its query uses a temporary object.
 pub(in crate::exec) fn is_promoted_to_temporary(create: &CreateView, context: &StatementContext) -> bool {

@@ -16,7 +16,7 @@ use quorate_budget::aside;
 use super::sorted_run::{CHUNK_BYTES, CHUNK_RECORDS, SortedRun, run_bytes};
 use crate::error::Error;
 use crate::exec::StatementContext;
-use crate::plan::target::Record;
+use crate::logical::target::Record;
 use crate::scratch::{Scratch, SpillFile, SpillPurpose};
 use crate::storage::Placement;
 

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use crate::key::STORAGE_ID_LENGTH;
-use crate::plan::target::Record;
+use crate::logical::target::Record;
 use crate::storage::Placement;
 
 /// A run takes at most this share of the instance's memory, within these bounds.

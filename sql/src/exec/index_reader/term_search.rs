@@ -17,7 +17,7 @@ use crate::catalog::split_entry_value;
 use crate::error::Error;
 use crate::exec::reader::{KEYS_AT_ONCE, Reader};
 use crate::key::{self, STORAGE_ID_LENGTH};
-use crate::plan::inverted::TermQuery;
+use crate::logical::inverted::search::TermQuery;
 use crate::storage::{Placement, RangeRows, RangeScan};
 
 const FIRST_PAGE: u32 = 32;

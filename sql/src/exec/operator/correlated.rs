@@ -11,8 +11,8 @@ use super::Pulled;
 use crate::error::Error;
 use crate::exec::reader::{Batcher, RANGE_ROWS, Reader};
 use crate::exec::{BATCH_ROWS, Frame, SelectStream, memory};
-use crate::plan::expression::Slot;
-use crate::plan::operator::Correlated;
+use crate::logical::expression::Slot;
+use crate::physical::operator::Correlated;
 use crate::value::{Row, Value};
 
 /// The outer rows of the first batch, without a LIMIT.

@@ -8,9 +8,9 @@ use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::spill::{Sorter, Spool, hash_key};
 use crate::exec::{Frame, SelectStream};
-use crate::plan::expression::Expr;
-use crate::plan::operator::Materialize;
-use crate::plan::select::SortKey;
+use crate::logical::expression::Expr;
+use crate::logical::query::SortKey;
+use crate::physical::operator::Materialize;
 use crate::value::{Row, Value};
 
 const BLOCK_BYTES: usize = 4 << 10;

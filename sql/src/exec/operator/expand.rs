@@ -4,9 +4,9 @@ use super::{Output, Pulled};
 use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream};
-use crate::plan::expression::Expr;
-use crate::plan::operator::Expand;
-use crate::plan::series::Series;
+use crate::logical::expression::Expr;
+use crate::logical::series::Series;
+use crate::physical::operator::Expand;
 use crate::value::{Row, Value, row_memory};
 
 pub(in crate::exec) struct State {

@@ -1,7 +1,7 @@
 //! The hash join. Without keys it compares every pair of rows.
 //!
-//! If the plan says so, one side is read first, and its keys [filter](crate::plan::join_filter) the scan of the other.
-//! An inner side that does not fit in memory makes it a [partitioned join](spilled), which uses no such filter.
+//! If the plan says so, one side is read first, and its keys [filter](crate::physical::join_filter) the scan of the
+//! other. An inner side that does not fit in memory makes it a [partitioned join](spilled), which uses no such filter.
 
 mod probe;
 mod spilled;
@@ -14,8 +14,8 @@ use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::spill::Reservation;
 use crate::exec::{Frame, SelectStream, memory};
-use crate::plan::join_filter::column_of;
-use crate::plan::operator::{HashJoin, JoinSide};
+use crate::physical::join_filter::column_of;
+use crate::physical::operator::{HashJoin, JoinSide};
 use crate::program::KeyFilter;
 
 /// The outer rows that are read ahead for a key filter, at most.

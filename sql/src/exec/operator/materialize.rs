@@ -11,8 +11,8 @@ use crate::exec::cte::StatementCtes;
 use crate::exec::reader::Reader;
 use crate::exec::spill::{Reservation, SpoolSpace};
 use crate::exec::{Frame, SelectStream};
-use crate::plan::expression::Expr;
-use crate::plan::operator::Materialize;
+use crate::logical::expression::Expr;
+use crate::physical::operator::Materialize;
 use crate::value::Value;
 
 /// The rows that one execution keeps.
@@ -41,7 +41,7 @@ pub(super) enum Kept {
         _reservation: Reservation,
     },
     Spilled(Arc<DiskTable>),
-    /// The rows of a [`Shared`](crate::plan::operator::Shared) plan did not fit in memory.
+    /// The rows of a [`Shared`](crate::physical::operator::Shared) plan did not fit in memory.
     TooLarge,
 }
 

@@ -14,8 +14,8 @@ use crate::exec::reader::Reader;
 use crate::exec::spill::{Reservation, Spool};
 use crate::exec::{Frame, memory};
 use crate::functions::{BinaryFn, logic};
-use crate::plan::access::alike;
-use crate::plan::operator::{Computed, Correlated};
+use crate::logical::conditions::alike;
+use crate::physical::operator::{Computed, Correlated};
 use crate::value::{Row, Value};
 
 /// IN searches up to this many rows one by one.

@@ -6,7 +6,7 @@ use super::correlated::{BatchSize, Probe, Probes};
 use super::{Output, Pulled};
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream};
-use crate::plan::operator::{JoinType, NestedLoop};
+use crate::physical::operator::{JoinType, NestedLoop};
 use crate::value::{Row, Value};
 
 pub(in crate::exec) struct State {

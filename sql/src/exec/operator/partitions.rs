@@ -6,7 +6,7 @@ use super::Pulled;
 use crate::exec::reader::Reader;
 use crate::exec::spill::compare_rows;
 use crate::exec::{BATCH_ROWS, Frame, SelectStream};
-use crate::plan::operator::PartitionScan;
+use crate::physical::operator::PartitionScan;
 use crate::value::Row;
 
 /// A partition that has not been read to its end.

@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::exec::key_index::KeyIndex;
 use crate::exec::spill::Reservation;
 use crate::exec::{Frame, Reader, SelectStream, memory};
-use crate::plan::expression::{Expr, Scope};
-use crate::plan::select::SelectPlan;
+use crate::logical::expression::{Expr, Scope};
+use crate::physical::select::SelectPlan;
 use crate::value::{Row, Value};
 
 /// The memory of an index entry besides its key.

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::exec::reader::Reader;
 use crate::exec::spill::{Partitions, Reservation, Spool, SpoolReader};
 use crate::exec::{Frame, SelectStream};
-use crate::plan::operator::SetOperation;
+use crate::physical::operator::SetOperation;
 use crate::value::{Row, Value, row_memory};
 
 /// The memory of an entry besides its row.

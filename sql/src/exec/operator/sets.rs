@@ -9,8 +9,8 @@ use crate::exec::frame::WorkTable;
 use crate::exec::reader::Reader;
 use crate::exec::spill::Spool;
 use crate::exec::{Frame, SelectStream};
-use crate::plan::operator as plan;
-use crate::plan::select::SelectPlan;
+use crate::physical::operator as plan;
+use crate::physical::select::SelectPlan;
 use crate::value::Row;
 
 pub(in crate::exec) struct Append {

@@ -8,7 +8,7 @@ use super::{Output, Pulled};
 use crate::exec::reader::Reader;
 use crate::exec::spill::Reservation;
 use crate::exec::{Frame, SelectStream, memory};
-use crate::plan::operator::Shared;
+use crate::physical::operator::Shared;
 
 pub(in crate::exec) enum State {
     Unstarted,

@@ -7,7 +7,7 @@ use crate::exec::reader::Reader;
 use crate::exec::select::row_count;
 use crate::exec::spill::Spool;
 use crate::exec::{Frame, SelectStream};
-use crate::plan::operator as plan;
+use crate::physical::operator as plan;
 use crate::value::{Row, Value};
 
 fn have_equal_keys(a: &[Value], b: &[Value], keys: &[usize]) -> bool {

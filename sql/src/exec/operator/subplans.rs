@@ -16,7 +16,7 @@ use super::members::Members;
 use crate::error::{Error, SqlState};
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, evaluate, memory};
-use crate::plan::operator::{Computed, Subplan, SubplanKind, Subplans};
+use crate::physical::operator::{Computed, Subplan, SubplanKind, Subplans};
 use crate::value::{Array, Row, Value, row_memory};
 
 /// Results are remembered for later batches until they take this much.

@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use super::nested::NestedStatement;
 use super::{Invocation, RoutineState};
 use crate::answer::Column;
+use crate::bind::variables::RoutineScope;
 use crate::error::{Error, SqlState};
-use crate::plan::variables::RoutineScope;
 use crate::value::Row;
 
 /// The number of cursors that the routines of one transaction may have open.

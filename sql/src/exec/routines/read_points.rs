@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use super::RoutineState;
 use crate::board::locked;
 use crate::catalog::{Catalog, Table};
-use crate::plan::binder::Prerequisite;
-use crate::plan::routine_call::Calls as _;
-use crate::plan::{Body, Plan};
+use crate::logical::routine_call::Calls as _;
+use crate::physical::statement::{Body, Prerequisite};
+use crate::plan::Plan;
 use crate::storage::{Transaction, WriteMark};
 
 /// The point of its transaction as of which a statement reads.

@@ -8,7 +8,8 @@ use crate::exec::ddl_scope::creates_temporary;
 use crate::exec::statement::Outcome;
 use crate::parse::ddl::Change;
 use crate::parse::{Parsed, SetScope, SetValue, Statement};
-use crate::plan::{Body, Plan};
+use crate::physical::statement::Body;
+use crate::plan::Plan;
 use crate::settings::{check_privilege, needs_superuser, unknown_setting};
 
 /// The name of a plan's command in messages.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::{Invocation, NestedStatement};
+use crate::bind::routine_result::ResultType;
+use crate::bind::variables::RoutineScope;
 use crate::context::{EvalContext as _, RoutineCall};
 use crate::error::Error;
 use crate::exec::StatementContext;
 use crate::parse::Statement;
-use crate::plan::routine_result::ResultType;
-use crate::plan::sql_routine::{self, Parameters};
-use crate::plan::variables::RoutineScope;
+use crate::planner::sql_routine::{self, Parameters};
 use crate::value::{Row, Value};
 
 /// A body for the argument types and the result type of a call.

@@ -10,7 +10,7 @@ use super::spool::{BLOCK_BYTES, Spool, SpoolReader};
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::exec::{BATCH_BYTES, BATCH_ROWS, Frame, memory};
-use crate::plan::select::SortKey;
+use crate::logical::query::SortKey;
 use crate::value::{Row, Value, row_memory};
 
 /// With a LIMIT, surplus rows are dropped once there are this many, and at least as many as are wanted.

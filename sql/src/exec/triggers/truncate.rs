@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::{TriggerQueue, Triggers};
+use crate::bind::names::find_table;
 use crate::catalog::{Catalog, Table, Trigger};
 use crate::context::EvalContext as _;
 use crate::error::Error;
 use crate::exec::Run;
 use crate::parse::ddl::{Change, TriggerEvent};
 use crate::parse::privileges::Privileges;
-use crate::plan::names::find_table;
 use crate::storage::Transaction;
 
 /// The tables with TRUNCATE triggers that a statement empties, in its order. `None` if the DDL will fail.

@@ -11,9 +11,9 @@ use super::frame::FrameRows;
 use super::partition::Partition;
 use crate::error::Error;
 use crate::functions::{Accumulator, AggregateSig};
-use crate::plan::expression::{Expr, Scope};
-use crate::plan::level::WindowCall;
-use crate::plan::relational::{FrameBound, FrameExclusion};
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::relational::{FrameBound, WindowCall};
+use crate::parse::FrameExclusion;
 use crate::value::{Row, Value, row_memory};
 
 /// Up to this many rows, recomputing is faster than merging states.

@@ -9,9 +9,9 @@ use super::partition::{Partition, Position};
 use super::range::compare_with_bound;
 use crate::error::{Error, SqlState};
 use crate::exec::spill::compare_values;
-use crate::plan::expression::Scope;
-use crate::plan::level::WindowCall;
-use crate::plan::relational::{Frame, FrameBound, FrameExclusion, FrameUnit};
+use crate::logical::expression::Scope;
+use crate::logical::relational::{Frame, FrameBound, FrameUnit, WindowCall};
+use crate::parse::FrameExclusion;
 use crate::value::Value;
 
 /// The values of a frame's offsets; NULL for a bound that has none.

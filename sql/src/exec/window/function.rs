@@ -4,9 +4,8 @@ use super::aggregate::FrameAggregate;
 use super::frame::{FrameCursor, Offsets};
 use super::partition::{Partition, Position};
 use crate::error::{Error, SqlState};
-use crate::plan::expression::Scope;
-use crate::plan::level::WindowCall;
-use crate::plan::relational::WindowFunction;
+use crate::logical::expression::Scope;
+use crate::logical::relational::{WindowCall, WindowFunction};
 use crate::value::Value;
 
 /// The state of one call within one partition.

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use crate::error::{Error, SqlState};
-use crate::plan::expression::Scope;
+use crate::logical::expression::Scope;
 use crate::value::{
     DATE_INFINITY, DATE_NEG_INFINITY, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Value, check_timestamp,
     mismatch, timestamp_from_parts,

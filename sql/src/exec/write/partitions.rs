@@ -18,8 +18,8 @@ use crate::exec::triggers::Triggers;
 use crate::exec::upsert::Upserter;
 use crate::exec::{Reader, Run};
 use crate::key;
-use crate::plan::access::Access;
-use crate::plan::write::InsertPlan;
+use crate::physical::access::Access;
+use crate::physical::statement::InsertPlan;
 use crate::storage::{IfLocked, Placement, RowLock, Transaction};
 use crate::value::{Row, Value};
 

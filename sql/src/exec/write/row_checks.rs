@@ -4,7 +4,8 @@ use crate::catalog::show_values;
 use crate::error::Error;
 use crate::exec::operator::evaluate_for_row;
 use crate::exec::{Frame, Reader, Run};
-use crate::plan::views::{CheckStage, RowCheck};
+use crate::logical::statement::CheckStage;
+use crate::physical::statement::RowCheck;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 

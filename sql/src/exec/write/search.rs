@@ -11,7 +11,7 @@ use crate::exec::reader::RangeReader;
 use crate::exec::select::keep;
 use crate::exec::source::{Found, decode, read_rows};
 use crate::exec::{BATCH_ROWS, Frame, Meter, Reader};
-use crate::plan::write::{ChangePlan, Search};
+use crate::physical::statement::{ChangePlan, Search};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction};
 
 /// The locked rows to change from the next page, perhaps none; `None` at the end.

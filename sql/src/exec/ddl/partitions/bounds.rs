@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::{Editor, invalid_definition, invalid_table, partitioning_of};
+use crate::bind::name_scope::Clause;
 use crate::catalog::{BoundValue, PartitionKey, Partitioning, Table, admit_key, range_end};
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate::without_transaction;
 use crate::format::{FormatSettings, to_text};
 use crate::parse::ddl::{IndexElement, Indexed, PartitionBound, PartitionBy, PartitionStrategy, RangeLimit};
-use crate::plan::name_scope::Clause;
 use crate::virtual_tables::operator_class_name;
 
 impl Editor<'_> {

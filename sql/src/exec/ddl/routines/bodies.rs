@@ -14,7 +14,8 @@ use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::exec::ddl::user_types::with_dependents;
 use crate::parse::ddl::RoutineBody;
-use crate::plan::sql_routine::{Definition, pinned_relations};
+use crate::planner::sql_routine::definition::Definition;
+use crate::planner::sql_routine::pinned_relations;
 
 /// The changes of one statement that concern a routine.
 #[derive(Default)]

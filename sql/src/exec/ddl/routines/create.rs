@@ -9,7 +9,7 @@ use crate::parse::ddl::{
     WrittenType,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
-use crate::plan::sql_routine;
+use crate::planner::sql_routine;
 use crate::types::Type;
 
 /// As in PostgreSQL.

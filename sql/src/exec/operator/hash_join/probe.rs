@@ -9,8 +9,8 @@ use crate::exec::key_index::PREFETCH_ROWS;
 use crate::exec::operator::Output;
 use crate::exec::operator::row_table::RowTable;
 use crate::exec::{Frame, Reader, evaluate};
-use crate::plan::expression::Expr;
-use crate::plan::operator::{HashJoin, JoinType};
+use crate::logical::expression::Expr;
+use crate::physical::operator::{HashJoin, JoinType};
 use crate::value::{Row, Value};
 
 /// A call compares at most this many pairs, so that a join with few results still sees interrupts.

@@ -16,9 +16,9 @@ use crate::exec::operator::row_table::{RowTable, TableInput};
 use crate::exec::reader::Reader;
 use crate::exec::spill::{Partitions, Reservation, SortedRows, Sorter, Spool};
 use crate::exec::{BATCH_ROWS, Frame, SelectStream};
-use crate::plan::expression::Expr;
-use crate::plan::operator::{HashJoin, JoinType};
-use crate::plan::select::SortKey;
+use crate::logical::expression::Expr;
+use crate::logical::query::SortKey;
+use crate::physical::operator::{HashJoin, JoinType};
 use crate::value::{Row, Value};
 
 /// Each round may read the whole inner side, so there must be few.

@@ -12,6 +12,7 @@ use super::compile::{Declared, is_transaction_command, refuse_statement};
 use super::convert::text_of;
 use super::raise::extra_check;
 use super::variables::{Numbered, field_of, scope_of};
+use crate::bind::variables::Variables;
 use crate::board::locked;
 use crate::catalog::Routine;
 use crate::context::EvalContext as _;
@@ -19,7 +20,6 @@ use crate::error::{Error, SqlState};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
 use crate::parse::{Statement, fold, parse_in};
 use crate::plan::Plan;
-use crate::plan::variables::Variables;
 use crate::types::Type;
 use crate::value::Value;
 

@@ -1,8 +1,8 @@
 //! The values of a call's variables, and the views of them that SQL statements are planned with.
 
 use super::compile::Compiled;
+use crate::bind::variables::{NamedRelation, RoutineScope, Variables};
 use crate::parse::plpgsql::{Scope, Slot, SqlId, VariableConflict};
-use crate::plan::variables::{NamedRelation, RoutineScope, Variables};
 use crate::types::Type;
 use crate::value::Value;
 

@@ -1,0 +1,616 @@
+//! Names and types: what all parts of the planner share while one statement is bound.
+//!
+//! PostgreSQL's rules: string literals and untyped parameters are `unknown` until an operator, a function or a column gives them a
+//! type; a parameter keeps the first type it gets.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+use sqlparser::tokenizer::Location;
+
+use super::chains::ChainDepth;
+use super::expressions::collation::Collation;
+use super::expressions::conjunct_order::move_safe_first;
+use super::expressions::domains::{Declaration, ParameterDomains};
+use super::level::Level;
+use super::name_scope::{Clause, NameScope};
+use super::names::{NameLookups, as_table};
+use super::needs::Need;
+use super::queries::untyped::UntypedColumns;
+use super::queries::with::WithQuery;
+use super::queries::with::materialization::InlinedCopies;
+use super::similar::column_hint;
+use super::variables::{UsedRelation, UsedVariable, Variables};
+use super::views::ViewState;
+use crate::cast::{CastContext, resolve_cast};
+use crate::catalog::{Catalog, Routine, Sequence, Table, user_type_of};
+use crate::context::EvalContext;
+use crate::corrections::Semantics;
+use crate::error::{Error, SqlState};
+use crate::logical::corrections::is_read_alike;
+use crate::logical::cte::MaterializedCte;
+use crate::logical::expression::Expr;
+use crate::logical::init_plan::BoundPrerequisite;
+use crate::logical::limits::{admit_copy, check_limits, held_bytes};
+use crate::logical::target::is_unambiguous;
+use crate::parse::qualified::{check_parts, follows_database};
+use crate::parse::{Positions, TableName, fold};
+use crate::storage::Past;
+use crate::types::{Category, Type};
+use crate::value::Value;
+
+/// How deep expressions may be nested: more than what the parser lets through, a chain of operators included.
+const MAX_DEPTH: usize = 1_200;
+/// From this depth on, each step checks that its result could be copied. Nested forms such as BETWEEN double it.
+const MEASURED_DEPTH: usize = 8;
+/// At lower depths, one in this many steps checks the statement's limits.
+const STEPS_PER_CHECK: usize = 64;
+/// With less stack left than this, more is made.
+const STACK_LEFT: usize = 256 << 10;
+/// How much is made.
+const STACK_MORE: usize = 2 << 20;
+/// The highest parameter number, as in the protocol.
+const MAX_PARAMETERS: usize = 65_535;
+
+/// An expression with its type.
+#[derive(Clone, Debug)]
+pub struct Typed {
+    /// The expression.
+    pub expr: Expr,
+    /// Its type; `Unknown` for literals and parameters whose type the context has to give.
+    pub ty: Type,
+    /// Where a literal stands in the text, for the error that reading it may give.
+    pub at: Option<u32>,
+    /// The collation of a string.
+    pub collation: Collation,
+    /// Whether it is of a domain.
+    pub declaration: Declaration,
+}
+
+impl Typed {
+    /// An expression of a known type.
+    pub fn new(expr: Expr, ty: Type) -> Typed {
+        Typed { expr, ty, at: None, collation: Collation::default(), declaration: Declaration::Unknown }
+    }
+}
+
+/// Binds one statement.
+pub struct Binder<'a> {
+    /// The tables.
+    pub catalog: &'a Arc<Catalog>,
+    /// The session, for literals whose meaning depends on it.
+    pub context: &'a dyn EvalContext,
+    pub(crate) positions: &'a Positions,
+    /// What the clauses AS OF SYSTEM TIME among those mean, in their order.
+    pub(crate) pasts: &'a [Arc<dyn Past>],
+    /// Types of parameters as far as they are known.
+    pub parameters: Vec<Option<Type>>,
+    /// What was found to be worked out first.
+    pub prerequisites: Vec<BoundPrerequisite>,
+    /// Tables used.
+    pub tables: Vec<Arc<Table>>,
+    /// The ids of the tables that are named more than once.
+    pub(crate) repeated_tables: Vec<u32>,
+    /// The next WITH clause is that of the statement itself.
+    pub(crate) is_top_level: bool,
+    /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
+    pub(crate) returned_xmax: Option<Expr>,
+    /// Sequences drawn from.
+    pub sequences: Vec<Arc<Sequence>>,
+    /// The routines that it calls.
+    pub routines: Vec<Arc<Routine>>,
+    /// The variables of the routine that the statement is in. Stored text does not see them.
+    pub(crate) variables: Option<&'a dyn Variables>,
+    /// With `variables`: the variable behind each parameter.
+    pub(crate) used_variables: Vec<UsedVariable>,
+    pub(crate) used_relations: Vec<UsedRelation>,
+    /// The columns that SET clauses have named since the last [`Binder::target`], if their table has triggers.
+    pub(crate) assigned_columns: std::cell::RefCell<Vec<usize>>,
+    pub(crate) names: NameLookups,
+    pub(crate) views: ViewState,
+    /// Whether the answer shows what is in the catalog.
+    pub shows_catalog: bool,
+    /// Relations that FOR UPDATE or FOR SHARE locks so far.
+    pub(crate) locking: usize,
+    /// Whether it may wait for an advisory lock.
+    pub(crate) may_wait: bool,
+    /// Whether it signals other sessions.
+    pub(crate) signals: bool,
+    /// Whether a built-in function with side effects has been bound.
+    pub(crate) has_side_effect_call: bool,
+    /// The slots that are lazy only because of such a function.
+    pub(crate) side_effect_slots: Vec<usize>,
+    /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
+    pub(crate) only_reads: bool,
+    /// Whether a subquery runs only when its value is needed.
+    pub(crate) has_lazy_subquery: bool,
+    pub(crate) needs: Vec<Need>,
+    /// The level being bound.
+    pub level: Level,
+    /// The levels around it, the outermost first.
+    pub outer: Vec<Level>,
+    pub(crate) chain: ChainDepth,
+    /// Queries of WITH that can be named here, the innermost last.
+    pub(crate) with: Vec<WithQuery>,
+    /// The materialized CTEs of the statement.
+    pub(crate) ctes: Vec<MaterializedCte>,
+    pub(crate) inlined: InlinedCopies,
+    /// Columns of the SELECT planned last that are literals or parameters without a type.
+    pub(crate) untyped: UntypedColumns,
+    pub(crate) parameter_domains: ParameterDomains,
+    /// A parameter that was bound as text has got another type, so the statement must be bound again.
+    pub(crate) has_retyped_parameters: bool,
+    /// Recursive queries and local CTEs so far.
+    pub(crate) recursions: usize,
+    /// If they are asked for: literals that depend on the session, by their places, as it reads them.
+    pub(crate) readings: Option<Vec<(u32, Value)>>,
+    /// The text comes from the catalog, so an earlier release may have written it.
+    pub(crate) binds_stored_text: bool,
+    /// The query is that of a new materialized view, and must mean what its stored text will.
+    pub(crate) fills_materialized_view: bool,
+    /// The merged collations of the operands bound so far of the node that is being bound.
+    pub(crate) operand_collation: Collation,
+    /// The text is the constraint of a domain.
+    pub(crate) binds_domain_check: bool,
+    depth: usize,
+    steps: usize,
+}
+
+impl<'a> Binder<'a> {
+    /// A binder for a statement whose parameters have the given types as far as the client said.
+    pub fn new(
+        catalog: &'a Arc<Catalog>,
+        context: &'a dyn EvalContext,
+        positions: &'a Positions,
+        parameters: &[Option<Type>],
+    ) -> Binder<'a> {
+        Binder {
+            catalog,
+            context,
+            positions,
+            pasts: &[],
+            parameters: parameters.to_vec(),
+            prerequisites: Vec::new(),
+            tables: Vec::new(),
+            repeated_tables: Vec::new(),
+            is_top_level: false,
+            returned_xmax: None,
+            routines: Vec::new(),
+            sequences: Vec::new(),
+            variables: None,
+            used_variables: Vec::new(),
+            used_relations: Vec::new(),
+            assigned_columns: Default::default(),
+            names: NameLookups::default(),
+            views: Default::default(),
+            shows_catalog: false,
+            locking: 0,
+            may_wait: false,
+            signals: false,
+            has_side_effect_call: false,
+            side_effect_slots: Vec::new(),
+            only_reads: false,
+            has_lazy_subquery: false,
+            needs: Vec::new(),
+            level: Level::new(None, Clause::From),
+            outer: Vec::new(),
+            chain: ChainDepth::default(),
+            with: Vec::new(),
+            ctes: Vec::new(),
+            inlined: InlinedCopies::default(),
+            untyped: UntypedColumns::new(),
+            parameter_domains: ParameterDomains::new(),
+            has_retyped_parameters: false,
+            recursions: 0,
+            readings: None,
+            binds_stored_text: false,
+            fills_materialized_view: false,
+            operand_collation: Collation::default(),
+            binds_domain_check: false,
+            depth: 0,
+            steps: 0,
+        }
+    }
+
+    /// The types of all parameters.
+    ///
+    /// # Errors
+    /// 42P18 for one whose type nothing gave.
+    pub fn parameter_types(&self) -> Result<Vec<Type>, Error> {
+        let typed = |(n, ty): (usize, &Option<Type>)| {
+            ty.clone().ok_or_else(|| {
+                Error::new(
+                    SqlState::INDETERMINATE_DATATYPE,
+                    format!("could not determine data type of parameter ${}", n + 1),
+                )
+            })
+        };
+        self.parameters.iter().enumerate().map(typed).collect()
+    }
+
+    /// `error` with the place of `expr`.
+    pub fn locate(&self, error: Error, expr: &ast::Expr) -> Error {
+        self.locate_at(error, self.place_of_expr(expr))
+    }
+
+    /// `error` with a place, if there is one.
+    pub fn locate_at(&self, error: Error, position: Option<u32>) -> Error {
+        match position {
+            Some(position) => error.at(position),
+            None => error,
+        }
+    }
+
+    /// The place of an expression.
+    pub fn place_of_expr(&self, expr: &ast::Expr) -> Option<u32> {
+        start_of(expr).and_then(|location| self.positions.at(location))
+    }
+
+    /// The place of an identifier.
+    pub fn place_of(&self, ident: &ast::Ident) -> Option<u32> {
+        self.positions.at(ident.span.start)
+    }
+
+    /// A table's name as a statement has it.
+    ///
+    /// # Errors
+    /// As [`TableName::new`].
+    pub fn table_name(&self, name: &ast::ObjectName) -> Result<TableName, Error> {
+        TableName::new(name, self.positions)
+    }
+
+    /// The table of this name; it counts as used.
+    ///
+    /// # Errors
+    /// 42P01.
+    pub fn table(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
+        let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
+        if self.tables.iter().any(|used| used.id == table.id) {
+            self.repeated_tables.push(table.id);
+        } else {
+            self.tables.push(table.clone());
+        }
+        Ok(table)
+    }
+
+    /// One step deeper into an expression.
+    ///
+    /// # Errors
+    /// 54001 at the bottom; those of [`check_limits`].
+    pub fn deeper<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        if self.depth >= MAX_DEPTH {
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the expression is nested too deeply"));
+        }
+        self.steps += 1;
+        if self.steps.is_multiple_of(STEPS_PER_CHECK) {
+            check_limits()?;
+        }
+        self.depth += 1;
+        let held = (self.depth >= MEASURED_DEPTH).then(held_bytes);
+        // Levels take kilobytes, and the stack of a task is not long.
+        let result = stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.with_own_chain(bind));
+        self.depth -= 1;
+        if let (Some(before), Ok(_)) = (held, &result) {
+            admit_copy(held_bytes().saturating_sub(before))?;
+        }
+        result
+    }
+
+    /// Binds in another scope of the present level.
+    pub fn within<T>(&mut self, scope: impl Into<NameScope>, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let around = std::mem::replace(&mut self.level.scope, scope.into());
+        let bound = bind(self);
+        self.level.scope = around;
+        bound
+    }
+
+    /// Binds at a level of its own, which sees of the present one what its scope does.
+    pub(crate) fn nested<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> T {
+        self.outer.push(std::mem::replace(&mut self.level, Level::new(None, Clause::From)));
+        let bound = bind(self);
+        self.level = self.outer.pop().expect("it was pushed above");
+        bound
+    }
+
+    /// A column, or a routine's variable, by its name, perhaps qualified.
+    ///
+    /// # Errors
+    /// 42703, 42P01 for an unknown qualifier, 0A000 for a column of an outer query.
+    pub fn column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
+        match self.visible_variables() {
+            Some(variables) => self.column_or_variable(variables, parts),
+            None => self.relation_column(parts),
+        }
+    }
+
+    pub(crate) fn relation_column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
+        let position = parts.first().and_then(|first| self.place_of(first));
+        let mut names: Vec<String> = parts.iter().map(fold).collect();
+        if matches!(parts, [table, _] if follows_database(table)) {
+            names.insert(0, self.context.database().to_owned());
+        }
+        check_parts(&names, 3).map_err(|error| error.located(position))?;
+        let (qualifier, name) = match &names[..] {
+            [name] => (None, name),
+            [table, name] => (Some((None, table)), name),
+            [schema, table, name] => (Some((Some(schema), table)), name),
+            _ => return Err(Error::internal("a column reference has no name")),
+        };
+        if let Some(found) = self.level.find(qualifier, name, position).map_err(|e| self.locate_at(e, position))? {
+            return Ok(found);
+        }
+        let alias = qualifier.map(|(_, table)| table);
+        if let Some(found) = self.system_column(0, alias, name, position)? {
+            return Ok(found);
+        }
+        for (levels, outer) in (1..).zip((0..self.outer.len()).rev()) {
+            let found = match self.outer[outer].find(qualifier, name, position)? {
+                None => self.system_column(levels, alias, name, position)?,
+                found => found,
+            };
+            let Some(mut found) = found else { continue };
+            found.expr.push_away(0, levels);
+            found.expr.push_out(levels);
+            return Ok(found);
+        }
+        if let Some(row) =
+            self.whole_row(qualifier.map(|(_, schema)| schema), name, position).filter(|_| names.len() < 3)
+        {
+            return Ok(row);
+        }
+        let refusal = match qualifier {
+            Some((schema, table)) if !self.level.is_visible(schema, table) => self.no_from_entry(table),
+            Some((_, table)) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {table}.{name} does not exist")),
+            None => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
+        };
+        // Those that a name may refer to here.
+        let levels = std::iter::once(&self.level).chain(&self.outer);
+        let visible = levels.flat_map(|level| level.relations.get(level.visible()).unwrap_or_default());
+        let table = qualifier.map(|(_, table)| table.as_str());
+        let refusal = match column_hint(name, table, visible) {
+            Some(hint) if refusal.code == SqlState::UNDEFINED_COLUMN => refusal.with_hint(hint),
+            _ => refusal,
+        };
+        Err(self.locate_at(refusal, position))
+    }
+
+    /// `$n`.
+    ///
+    /// # Errors
+    /// 42601 for other placeholders, 42P02 for a number out of range.
+    pub fn parameter(&mut self, text: &str) -> Result<Typed, Error> {
+        let number: usize = text
+            .strip_prefix('$')
+            .and_then(|digits| digits.parse().ok())
+            .ok_or_else(|| Error::syntax(format!("syntax error at or near \"{text}\"")))?;
+        if number == 0 || number > MAX_PARAMETERS {
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")));
+        }
+        if let Some(variables) = self.visible_variables() {
+            return self.numbered_variable(variables, number);
+        }
+        if self.parameters.len() < number {
+            self.parameters.resize(number, None);
+        }
+        let ty = self.parameters[number - 1].clone().unwrap_or(Type::Unknown);
+        let mut typed = Typed::new(self.with_checked_fields(Expr::Parameter(number - 1), &ty)?, ty);
+        if let Some(id) = self.parameter_domains.get(&(number - 1)) {
+            typed.declaration = Declaration::Domain(*id);
+        }
+        Ok(typed)
+    }
+
+    /// Converts `typed` to `target` as far as `context` allows. Literals are read by the target's rules; untyped parameters get its type.
+    ///
+    /// # Errors
+    /// 42846 if there is no such cast; what reading a literal reports.
+    pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
+        let keeps_type = typed.ty == *target;
+        let converted = self.convert(typed, target, context)?;
+        if keeps_type { Ok(converted) } else { self.with_checked_fields(converted, target) }
+    }
+
+    /// As [`Binder::coerce`], without checking the domains of a record's fields.
+    fn convert(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
+        let Typed { expr, mut ty, at, .. } = typed;
+        self.catalog.require_same_attributes(&ty, target)?;
+        self.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
+        if matches!(ty, Type::Unknown) {
+            match expr {
+                Expr::Constant(Value::Null) => return Ok(expr),
+                Expr::Constant(value) => {
+                    let cast = resolve_cast(&Type::Unknown, target, context)?;
+                    let read = match cast.apply(self.context, value.clone()) {
+                        // Refusing a stored literal that its release accepted would stop all writes to the table.
+                        Err(error) if self.binds_stored_text => {
+                            let read = Semantics::default().apply(|| cast.apply(self.context, value));
+                            return read.map(Expr::Constant).map_err(|_| self.locate_at(error, at));
+                        }
+                        read => read.map_err(|error| self.locate_at(error, at))?,
+                    };
+                    if let (Some(readings), Some(at)) = (&mut self.readings, at)
+                        && matches!(
+                            target.element().unwrap_or(target).category(),
+                            Category::DateTime | Category::Timespan | Category::Range
+                        )
+                        && !(is_unambiguous(&cast, &Expr::Constant(value.clone()))
+                            && value
+                                .as_str()
+                                .is_some_and(|text| is_read_alike(text, target, self.context.grid_semantics())))
+                    {
+                        readings.push((at, read.clone()));
+                    }
+                    if let (Some(readings), Some(at), Some(_)) = (&mut self.readings, at, user_type_of(&read)) {
+                        readings.push((at, read.clone()));
+                    }
+                    if let Some(name) = self.qualified_literal(&value, &read, target)
+                        && let (Some(readings), Some(at)) = (&mut self.readings, at)
+                    {
+                        readings.push((at, Value::text(name)));
+                    }
+                    return Ok(if cast.is_immutable() {
+                        Expr::Constant(read)
+                    } else {
+                        Expr::Cast(Box::new((cast, Expr::Constant(value))))
+                    });
+                }
+                Expr::Parameter(n) => {
+                    // Used twice before its type was known: the first use has settled it.
+                    ty = self.parameters[n]
+                        .get_or_insert_with(|| match target {
+                            // A relation's name is looked up among the tables that the statement sees, which are not known when its values come.
+                            Type::Unknown | Type::Regclass => Type::Text,
+                            Type::Regtype if context == CastContext::Explicit => Type::Text,
+                            target if target.is_named_oid() => Type::Text,
+                            target => target.base(),
+                        })
+                        .clone();
+                }
+                _ => ty = Type::Text,
+            }
+        }
+        if ty == *target || matches!(target, Type::Unknown) {
+            return Ok(expr);
+        }
+        let mut cast = resolve_cast(&ty, target, context)?;
+        if cast.is_identity() {
+            return Ok(expr);
+        }
+        if matches!(self.level.scope.clause, Clause::Index | Clause::Generation) {
+            cast = cast.with_iso_dates();
+        }
+        // A constant is converted once. One that does not fit is left for the rows that need it.
+        if let (Expr::Constant(value), true) = (&expr, cast.is_immutable())
+            && let Ok(converted) = cast.apply(self.context, value.clone())
+        {
+            return Ok(Expr::Constant(converted));
+        }
+        Ok(Expr::Cast(Box::new((cast, expr))))
+    }
+
+    /// Converts what is still unknown to text, as the result of a query must be.
+    ///
+    /// # Errors
+    /// None for literals and parameters.
+    pub fn settle(&mut self, typed: Typed) -> Result<Typed, Error> {
+        if !matches!(typed.ty, Type::Unknown) {
+            return Ok(typed);
+        }
+        if let Expr::Parameter(n) = typed.expr
+            && let Some(ty) = self.parameters[n].clone()
+        {
+            return Ok(Typed { ty, ..typed });
+        }
+        let collation = typed.collation.clone();
+        Ok(Typed { collation, ..Typed::new(self.coerce(typed, &Type::Text, CastContext::Implicit)?, Type::Text) })
+    }
+
+    /// Converts to boolean, as WHERE and its kin want it.
+    ///
+    /// # Errors
+    /// 42804.
+    pub fn condition(&mut self, typed: Typed, clause: &str) -> Result<Expr, Error> {
+        match typed.ty {
+            Type::Bool => Ok(typed.expr),
+            Type::Unknown => self.coerce(typed, &Type::Bool, CastContext::Implicit),
+            other => Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                format!("argument of {clause} must be type boolean, not type {}", other.plain_name()),
+            )),
+        }
+    }
+
+    /// Binds a condition.
+    ///
+    /// # Errors
+    /// What is wrong with the expression.
+    pub fn bind_condition(&mut self, expr: &ast::Expr, scope: impl Into<NameScope>) -> Result<Expr, Error> {
+        self.within(scope, |binder| {
+            let typed = binder.expression(expr)?;
+            let clause = binder.level.scope.clause;
+            let mut bound = binder.condition(typed, clause.name()).map_err(|error| binder.locate(error, expr))?;
+            if matches!(clause, Clause::Where | Clause::Join) {
+                binder.hoist_calls(&mut bound);
+            }
+            if clause == Clause::Where {
+                binder.look_up_by_ctid(&mut bound)?;
+                move_safe_first(&mut bound);
+            }
+            Ok(bound)
+        })
+    }
+
+    /// Converts for storing into a column.
+    ///
+    /// # Errors
+    /// 42804 with PostgreSQL's words.
+    pub fn assign(&mut self, typed: Typed, name: &str, target: &Type) -> Result<Expr, Error> {
+        let from = typed.ty.clone();
+        self.coerce(typed, target, CastContext::Assignment).map_err(|error| {
+            if error.code != SqlState::CANNOT_COERCE {
+                return error;
+            }
+            let message = format!(
+                "column \"{name}\" is of type {} but expression is of type {}",
+                target.plain_name(),
+                from.plain_name()
+            );
+            Error::new(SqlState::DATATYPE_MISMATCH, message)
+                .with_hint("You will need to rewrite or cast the expression.")
+        })
+    }
+}
+
+/// Where an expression begins, found along its left side without recursion.
+fn start_of(mut expr: &ast::Expr) -> Option<Location> {
+    loop {
+        expr = match expr {
+            ast::Expr::BinaryOp { left, .. } | ast::Expr::AnyOp { left, .. } | ast::Expr::AllOp { left, .. } => left,
+            ast::Expr::Nested(inner)
+            | ast::Expr::IsNull(inner)
+            | ast::Expr::IsNotNull(inner)
+            | ast::Expr::IsTrue(inner)
+            | ast::Expr::IsNotTrue(inner)
+            | ast::Expr::IsFalse(inner)
+            | ast::Expr::IsNotFalse(inner)
+            | ast::Expr::IsUnknown(inner)
+            | ast::Expr::IsNotUnknown(inner)
+            | ast::Expr::IsDistinctFrom(inner, _)
+            | ast::Expr::IsNotDistinctFrom(inner, _) => inner,
+            ast::Expr::UnaryOp { expr, .. }
+            | ast::Expr::Cast { expr, .. }
+            | ast::Expr::Between { expr, .. }
+            | ast::Expr::In { expr, .. }
+            | ast::Expr::Like { expr, .. }
+            | ast::Expr::ILike { expr, .. }
+            | ast::Expr::SimilarTo { expr, .. }
+            | ast::Expr::Extract { expr, .. }
+            | ast::Expr::Ceil { expr, .. }
+            | ast::Expr::Floor { expr, .. }
+            | ast::Expr::Position { expr, .. }
+            | ast::Expr::Substring { expr, .. }
+            | ast::Expr::Trim { expr, .. }
+            | ast::Expr::Overlay { expr, .. }
+            | ast::Expr::Collate { expr, .. } => expr,
+            ast::Expr::AtTimeZone { timestamp, .. } => timestamp,
+            ast::Expr::CompoundFieldAccess { root, .. } => root,
+            ast::Expr::Interval(interval) => &interval.value,
+            ast::Expr::Identifier(ident) => return Some(ident.span.start),
+            ast::Expr::CompoundIdentifier(parts) => return parts.first().map(|ident| ident.span.start),
+            ast::Expr::Value(value) => return Some(value.span.start),
+            ast::Expr::TypedString(typed) => return Some(typed.value.span.start),
+            ast::Expr::Function(function) => {
+                return function.name.0.first().and_then(|part| part.as_ident()).map(|ident| ident.span.start);
+            }
+            ast::Expr::Case { case_token, .. } => return Some(case_token.0.span.start),
+            ast::Expr::Subquery(query) | ast::Expr::Exists { subquery: query, .. } => match &*query.body {
+                ast::SetExpr::Select(select) => return Some(select.select_token.0.span.start),
+                _ => return None,
+            },
+            ast::Expr::Tuple(parts) => parts.first()?,
+            ast::Expr::Array(array) => array.elem.first()?,
+            ast::Expr::GroupingSets(sets) | ast::Expr::Cube(sets) | ast::Expr::Rollup(sets) => sets.first()?.first()?,
+            _ => return None,
+        };
+    }
+}

@@ -1,0 +1,163 @@
+//! Binding of aggregate calls.
+//!
+//! An aggregate that is computed from all of its input at once becomes two steps: an aggregate that collects the input,
+//! and a scalar function over the collected list.
+
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
+
+use super::collation::Collation;
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::name_scope::Clause;
+use crate::cast::CastContext;
+use crate::error::{Error, SqlState};
+use crate::functions::{
+    FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call, text_of_collation_key,
+};
+use crate::logical::expression::Expr;
+use crate::logical::relational::AggregateCall;
+use crate::parse::{SortOrder, sort_order};
+use crate::types::Type;
+
+/// The scalar function that turns an aggregate's result into the call's, with the direct arguments.
+pub(crate) struct Finalizer(Option<(FunctionSig, Vec<Expr>)>);
+
+impl Finalizer {
+    pub(crate) fn apply(self, aggregated: Typed) -> Typed {
+        let Some((function, mut arguments)) = self.0 else { return aggregated };
+        arguments.push(aggregated.expr);
+        let ty = function.result.clone();
+        Typed::new(Expr::Function(Box::new(function), arguments), ty)
+    }
+}
+
+fn wrong_kind(message: String) -> Error {
+    Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+}
+
+impl Binder<'_> {
+    /// A call of an aggregate without OVER.
+    pub(crate) fn aggregate(&mut self, name: &str, function: &ast::Function) -> Result<Typed, Error> {
+        self.level.scope.clause.admit_aggregate()?;
+        let (call, finalizer) = self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function))?;
+        // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
+        if call.parts().any(Expr::refers_out) && call.parts().all(|part| part.columns().is_empty()) {
+            return Err(Error::unsupported(
+                "an aggregate over columns of an outer query only",
+                "Compute the aggregate in a subquery in FROM.",
+            ));
+        }
+        let ty = call.function.result.clone();
+        self.level.aggregates.push(call);
+        Ok(finalizer.apply(Typed::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)))
+    }
+
+    pub(crate) fn aggregate_call(
+        &mut self,
+        name: &str,
+        call: &ast::Function,
+    ) -> Result<(AggregateCall, Finalizer), Error> {
+        let needs_star = || wrong_kind(format!("{name}(*) must be used to call a parameterless aggregate function"));
+        let FunctionArguments::List(list) = &call.args else { return Err(needs_star()) };
+        let distinct = matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
+        let mut bound = match &list.args[..] {
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if name == "count" && !distinct => Vec::new(),
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => {
+                return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));
+            }
+            [] if name == "count" => return Err(needs_star()),
+            arguments => self.positional_arguments(arguments)?,
+        };
+        // PostgreSQL finds an untyped argument ambiguous, but the releases took it as text.
+        if name == "array_agg" {
+            bound = bound.into_iter().map(|argument| self.settle(argument)).collect::<Result<_, _>>()?;
+        }
+        let written = bound.len();
+        for key in &call.within_group {
+            bound.push(self.expression(&key.expr)?);
+        }
+        let result_collation = Collation::of_all(&bound);
+        let compares_keys = matches!(name, "min" | "max") && result_collation.icu()?.is_some();
+        if compares_keys {
+            bound = bound.into_iter().map(|value| self.sortable(value, &result_collation)).collect::<Result<_, _>>()?;
+        }
+        let collations: Vec<Collation> = bound.iter().map(|argument| argument.collation.clone()).collect();
+        let types: Vec<Type> = bound.iter().map(|argument| argument.ty.clone()).collect();
+        let ResolvedAggregate { aggregate: function, finalizer, direct_arguments } =
+            resolve_aggregate_call(name, &types)?;
+        match (direct_arguments, call.within_group.is_empty()) {
+            (None, false) => {
+                return Err(wrong_kind(format!(
+                    "{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"
+                )));
+            }
+            (Some(_), true) => {
+                return Err(wrong_kind(format!("WITHIN GROUP is required for ordered-set aggregate {name}")));
+            }
+            (Some(direct), false) if direct != written || distinct || !list.clauses.is_empty() => {
+                return Err(Error::syntax(format!(
+                    "{name} takes {direct} arguments before WITHIN GROUP, without DISTINCT or ORDER BY"
+                )));
+            }
+            _ => {}
+        }
+        let direct = direct_arguments.unwrap_or(0);
+        let targets = finalizer.iter().flat_map(|finalizer| &finalizer.arguments[..direct]).chain(&function.arguments);
+        let coerced =
+            bound.into_iter().zip(targets).map(|(argument, ty)| self.coerce(argument, ty, CastContext::Implicit));
+        let mut direct_values = coerced.collect::<Result<Vec<_>, _>>()?;
+        let arguments = direct_values.split_off(direct);
+
+        let aggregated = || {
+            let typed = arguments.iter().zip(&function.arguments).zip(&collations[direct..]);
+            typed.map(|((expr, ty), collation)| Typed {
+                collation: collation.clone(),
+                ..Typed::new(expr.clone(), ty.clone())
+            })
+        };
+        let mut order_by = Vec::new();
+        for (key, argument) in call.within_group.iter().zip(aggregated()) {
+            order_by.push(self.sort_key(argument, key)?);
+        }
+        for clause in &list.clauses {
+            let ast::FunctionArgumentClause::OrderBy(keys) = clause else {
+                return Err(Error::unsupported(format_args!("{clause} in a call of an aggregate"), ""));
+            };
+            for key in keys {
+                let value = self.expression(&key.expr)?;
+                order_by.push(self.sort_key(value, key)?);
+            }
+        }
+        if distinct {
+            function.arguments.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
+        }
+        // PostgreSQL finds distinct values by sorting, and aggregates that keep their input's order show that.
+        if distinct && order_by.is_empty() && (finalizer.is_some() || matches!(name, "string_agg" | "array_agg")) {
+            for argument in aggregated() {
+                // DISTINCT promises no order, so arrays and records need not be refused.
+                let collation = if argument.ty.is_string() { argument.collation.clone() } else { Collation::default() };
+                let Typed { expr, ty, .. } = self.sortable(argument, &collation)?;
+                order_by.push((expr, ty, false, false));
+            }
+        }
+        let filter = match &call.filter {
+            Some(filter) => {
+                let typed = self.expression(filter)?;
+                Some(self.condition(typed, "FILTER")?)
+            }
+            None => None,
+        };
+        self.operand_collation = result_collation;
+        let finalizer = finalizer.or_else(|| compares_keys.then(text_of_collation_key));
+        let finalizer = Finalizer(finalizer.map(|finalizer| (finalizer, direct_values)));
+        Ok((AggregateCall { function, arguments, distinct, filter, order_by }, finalizer))
+    }
+
+    /// A key of the ORDER BY in an aggregate or window: expression, type, descending, NULLs first.
+    pub(crate) fn sort_key(&mut self, value: Typed, key: &ast::OrderByExpr) -> Result<(Expr, Type, bool, bool), Error> {
+        let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
+        let (collation, value) = (value.collation.clone().unless(is_bytewise), self.settle(value)?);
+        let Typed { expr, ty, .. } = self.sortable(value, &collation)?;
+        require_comparable(&ty, "an ordering operator")?;
+        Ok((expr, ty, descending, nulls_first))
+    }
+}

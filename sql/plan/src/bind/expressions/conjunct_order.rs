@@ -1,0 +1,26 @@
+//! Orders the conjuncts of WHERE.
+//!
+//! SQL promises no order, but PostgreSQL tests cheap conditions first, and queries come to rely on that:
+//! `value::int > 1 AND kind = 'number'` never casts the values of other kinds. Only conditions that cannot fail move
+//! here, so a query that works in its written order still does.
+
+use crate::logical::expression::Expr;
+
+/// Whether it only compares columns, constants and parameters.
+fn is_safe(condition: &Expr) -> bool {
+    let mut is_safe = condition.uses_columns() && condition.is_leakproof();
+    // A part without columns is leakproof even if it can fail.
+    condition.walk(&mut |part| {
+        let is_known = matches!(part, Expr::Constant(_) | Expr::Parameter(_));
+        is_safe &= is_known || (!matches!(part, Expr::Outer { .. }) && part.uses_columns());
+    });
+    is_safe
+}
+
+/// Moves the safe conjuncts before the others, but not past one that may have side effects.
+pub(crate) fn move_safe_first(condition: &mut Expr) {
+    let Expr::And(conjuncts) = condition else { return };
+    for run in conjuncts.split_mut(Expr::is_volatile) {
+        run.sort_by_cached_key(|conjunct| !is_safe(conjunct));
+    }
+}

@@ -1,0 +1,265 @@
+//! Binding of row constructors, whole-row references and field selection.
+
+use std::borrow::Cow;
+
+use sqlparser::ast::{self, AccessExpr, FunctionArg, FunctionArgExpr, FunctionArguments};
+
+use super::collation::Collation;
+use super::domains::Declaration;
+use super::operators::unnested;
+use super::user_types::row_type;
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::level::{Level, Relation, RelationColumn};
+use crate::catalog::Catalog;
+use crate::error::{Error, SqlState};
+use crate::functions::{ROW_CONSTRUCTOR, field_selector, is_function, row_constructor};
+use crate::logical::expression::Expr;
+use crate::parse::syntax::DeepCopy;
+use crate::parse::{ALL_FIELDS, fold};
+use crate::types::{Field, Type};
+use crate::value::Value;
+
+/// The most fields of a row constructor, as in PostgreSQL.
+const MAX_FIELDS: usize = 1664;
+
+/// The items of `(a, b)` or `ROW(a, b)`; `None` for any other expression.
+pub(crate) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {
+    let function = match unnested(expr) {
+        ast::Expr::Tuple(items) => return Some(Cow::Borrowed(items)),
+        ast::Expr::Function(function) => function,
+        _ => return None,
+    };
+    let ([ast::ObjectNamePart::Identifier(name)], FunctionArguments::List(list)) =
+        (&function.name.0[..], &function.args)
+    else {
+        return None;
+    };
+    if name.quote_style.is_some() || !name.value.eq_ignore_ascii_case("row") {
+        return None;
+    }
+    let item = |argument: &FunctionArg| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.deep_copy()),
+        FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => {
+            Some(ast::Expr::QualifiedWildcard(name.deep_copy(), ast::helpers::attached_token::AttachedToken::empty()))
+        }
+        _ => None,
+    };
+    list.args.iter().map(item).collect()
+}
+
+/// Whether an expression is `(record).*`.
+pub(crate) fn is_all_fields(expr: &ast::Expr) -> bool {
+    matches!(expr, ast::Expr::CompoundFieldAccess { access_chain, .. }
+        if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(name))) if name.value == ALL_FIELDS))
+}
+
+/// The field with this index of a record whose fields are known.
+pub(crate) fn field(record: &Typed, index: usize) -> Typed {
+    let ty = record.ty.fields().expect("the caller found the field")[index].ty.clone();
+    let expr = match &record.expr {
+        Expr::Function(function, items) if function.name == ROW_CONSTRUCTOR => items[index].clone(),
+        whole => {
+            let arguments = vec![whole.clone(), Expr::Constant(Value::Int32(index as i32))];
+            Expr::Function(Box::new(field_selector(record.ty.clone(), ty.clone())), arguments)
+        }
+    };
+    Typed::new(expr, ty)
+}
+
+fn construct(ty: Type, items: Vec<Expr>) -> Typed {
+    Typed::new(Expr::Function(Box::new(row_constructor(ty.clone())), items), ty)
+}
+
+impl Level {
+    /// The relation's row as one value, which is NULL where an outer join found no row.
+    fn whole_row(&mut self, relation: usize, catalog: &Catalog, position: Option<u32>) -> Typed {
+        let found = &self.relations[relation];
+        // As in PostgreSQL, a whole row in stored text has the columns that its table has now.
+        let (indexes, columns): (Vec<usize>, Vec<RelationColumn>) = match catalog.table_by_id(found.table) {
+            Some(table) if found.is_pinned => Relation::of_table(table, None).columns.into_iter().enumerate().unzip(),
+            _ => found.visible_columns().into_iter().map(|n| (n, found.shown_columns()[n].clone())).unzip(),
+        };
+        let mut items: Vec<Expr> = indexes.into_iter().map(|n| self.value(relation, n, position)).collect();
+        let collation = Collation::of_column(columns.iter().find_map(|column| column.collation.as_ref()));
+        if self.scalar_functions.contains(&relation) {
+            return Typed { collation, ..Typed::new(items.swap_remove(0), columns[0].ty.clone()) };
+        }
+        let table = catalog.table_by_id(self.relations[relation].table);
+        let fields: Vec<Field> = columns.into_iter().map(|column| Field::new(column.name, column.ty)).collect();
+        // Column aliases, or a historical snapshot, may give the rows other fields than the table has.
+        let ty = table.map(|table| row_type(table)).filter(|ty| ty.fields() == Some(&fields));
+        let never_null = table.filter(|_| ty.is_some()).and_then(|table| table.columns.iter().position(|c| c.not_null));
+        let row = Typed { collation, ..construct(ty.unwrap_or_else(|| Type::record(fields)), items) };
+        if !self.nullable.contains(&relation) {
+            return row;
+        }
+        let witness = match never_null {
+            Some(column) => self.place(relation, column, position),
+            None => self.presence_place(relation),
+        };
+        let is_present = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated: true };
+        let otherwise = Box::new(Expr::Constant(Value::Null));
+        Typed { expr: Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, ..row }
+    }
+
+    /// The columns of a join with an alias as one value. As in PostgreSQL 15, an outer join leaves its fields NULL.
+    fn joined_row(&mut self, join: usize, position: Option<u32>) -> Typed {
+        let (mut fields, mut items) = (Vec::new(), Vec::new());
+        for star in self.joined_columns(join) {
+            let Typed { expr, ty, .. } = self.typed(star, position);
+            fields.push(Field::new(self.star_name(star).to_owned(), ty));
+            items.push(expr);
+        }
+        construct(Type::record(fields), items)
+    }
+}
+
+impl Binder<'_> {
+    /// The whole row of the innermost relation with this name; `None` if there is no such relation.
+    pub(crate) fn whole_row(&mut self, schema: Option<&String>, alias: &str, position: Option<u32>) -> Option<Typed> {
+        let levels = std::iter::once(&mut self.level).chain(self.outer.iter_mut().rev());
+        for (distance, level) in levels.enumerate() {
+            let is_named = |n: &usize| {
+                let relation = &level.relations[*n];
+                relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema)
+            };
+            let mut row = match (level.visible().find(is_named), level.join_named(alias)) {
+                (Some(relation), _) => level.whole_row(relation, self.catalog, position),
+                (None, Some(join)) if schema.is_none() => level.joined_row(join, position),
+                _ => continue,
+            };
+            if distance > 0 {
+                row.expr.push_away(0, distance);
+                row.expr.push_out(distance);
+            }
+            return Some(row);
+        }
+        None
+    }
+
+    /// `relation.*` as one value.
+    pub(crate) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<Typed, Error> {
+        let wanted = self.table_name(name)?;
+        let found = self.whole_row(wanted.schema.as_ref(), &wanted.name, wanted.position);
+        let found = found.or_else(|| self.record_variable(name));
+        found.ok_or_else(|| self.no_from_entry(&wanted.name).located(wanted.position))
+    }
+
+    /// The values of a row constructor, with `relation.*` and `(record).*` expanded.
+    pub(crate) fn row_values(&mut self, items: &[ast::Expr]) -> Result<Vec<Typed>, Error> {
+        let mut values = Vec::with_capacity(items.len());
+        for item in items {
+            if matches!(item, ast::Expr::QualifiedWildcard(..)) || is_all_fields(item) {
+                // The whole row of a function with a scalar result is that value.
+                if let ast::Expr::QualifiedWildcard(relation, _) = item
+                    && let row = self.wildcard_row(relation)?
+                    && !row.ty.is_record()
+                {
+                    values.push(row);
+                    continue;
+                }
+                values.extend(self.all_fields(item)?.into_iter().map(|(_, value)| value));
+            } else {
+                values.push(self.expression(item)?);
+            }
+        }
+        Ok(values)
+    }
+
+    /// A row constructor as a value.
+    pub(crate) fn row(&mut self, items: &[ast::Expr]) -> Result<Typed, Error> {
+        let (mut fields, mut values) = (Vec::new(), Vec::new());
+        for (n, value) in (1..).zip(self.row_values(items)?) {
+            let value = self.settle(value)?;
+            fields.push(Field::new(format!("f{n}"), value.ty));
+            values.push(value.expr);
+        }
+        if values.len() > MAX_FIELDS {
+            let message = format!("ROW expressions can have at most {MAX_FIELDS} entries");
+            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+        }
+        Ok(construct(Type::record(fields), values))
+    }
+
+    /// The names and values that `(record).*` or `relation.*` expands to.
+    pub(crate) fn all_fields(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, Error> {
+        let record = self.expression(expr)?;
+        record.ty.fields().ok_or_else(|| match record.ty.is_record() {
+            true => Error::new(SqlState::WRONG_OBJECT_TYPE, "record type has not been registered"),
+            false => {
+                Error::new(SqlState::WRONG_OBJECT_TYPE, format!("type {} is not composite", record.ty.plain_name()))
+            }
+        })?;
+        self.record_fields_of(&record.ty)?;
+        Ok(self
+            .nameable_fields(&record.ty)
+            .into_iter()
+            .map(|(name, n)| (name, self.collated_field(&record, n)))
+            .collect())
+    }
+
+    /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.
+    pub(crate) fn access_chain(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Typed, Error> {
+        // The parser leaves the qualifiers of a subscripted column in the chain.
+        let mut value = match root {
+            ast::Expr::Identifier(first) => {
+                let mut parts = vec![first.clone()];
+                while let [AccessExpr::Dot(ast::Expr::Identifier(part)), rest @ ..] = chain {
+                    parts.push(part.clone());
+                    chain = rest;
+                }
+                self.column(&parts)?
+            }
+            _ => self.expression(root)?,
+        };
+        for run in chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_)))) {
+            self.lengthen_chain(1)?;
+            value = match run {
+                [AccessExpr::Dot(ast::Expr::Identifier(name))] if name.value == ALL_FIELDS => value,
+                [AccessExpr::Dot(ast::Expr::Identifier(name))] => self.field_named(value, &fold(name))?,
+                [AccessExpr::Dot(other)] => return Err(Error::syntax(format!("syntax error at or near \"{other}\""))),
+                _ => {
+                    let subscripts = run.iter().filter_map(|access| match access {
+                        AccessExpr::Subscript(subscript) => Some(subscript),
+                        AccessExpr::Dot(_) => None,
+                    });
+                    let collation = value.collation.clone();
+                    let part = self.subscripts(value, &subscripts.collect::<Vec<_>>())?;
+                    Typed { collation: collation.passed_to(&part.ty), ..part }
+                }
+            };
+        }
+        Ok(value)
+    }
+
+    /// `(value).name`: a field, or else the function `name(value)`.
+    fn field_named(&mut self, value: Typed, name: &str) -> Result<Typed, Error> {
+        self.record_fields_of(&value.ty)?;
+        if let Some((_, index)) = self.nameable_fields(&value.ty).into_iter().find(|(field, _)| field == name) {
+            let declared =
+                self.catalog.field_domains(&value.ty).nth(index).filter(|_| matches!(value.ty, Type::User(_)));
+            let declaration = declared.map_or(Declaration::Unknown, |(_, domain)| Declaration::of(domain));
+            return Ok(Typed { declaration, ..self.collated_field(&value, index) });
+        }
+        if self.catalog.has_routines()
+            && let Some(call) = self.attribute_call(name, value.clone())?
+        {
+            return Ok(call);
+        }
+        let ty = value.ty.plain_name();
+        let error = match &value.ty {
+            Type::Record(_) => Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("could not identify column \"{name}\" in record data type"),
+            ),
+            other if other.is_record() => {
+                Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" not found in data type {ty}"))
+            }
+            _ => Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("column notation .{name} applied to type {ty}, which is not a composite type"),
+            ),
+        };
+        if is_function(name) { self.call(name, vec![value]).map_err(|_| error) } else { Err(error) }
+    }
+}

@@ -1,0 +1,153 @@
+//! The system columns `ctid`, `tableoid` and `xmax`. They are expressions: no row stores them.
+
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::level::Level;
+use crate::bind::name_scope::Clause;
+use crate::bind::needs::Named;
+use crate::board::locked;
+use crate::catalog::Table;
+use crate::context::EvalContext;
+use crate::error::{Error, SqlState};
+use crate::extended::tid::Tid;
+use crate::functions::{BinaryOp, Body, FunctionSig, Volatility};
+use crate::logical::conditions::is_fixed;
+use crate::logical::expression::Expr;
+use crate::types::{Extended, Type};
+use crate::value::Value;
+
+/// The name of the function from a table's storage id and a row's key to its `ctid`.
+const ROW_IDENTIFIER: &str = "row_identifier";
+
+pub(crate) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> Typed {
+    let (arguments, types) = arguments.into_iter().unzip();
+    let function =
+        FunctionSig { volatility: Volatility::Stable, ..FunctionSig::new(name, types, result.clone(), body) };
+    Typed::new(Expr::Function(Box::new(function), arguments), result)
+}
+
+fn identify(context: &dyn EvalContext, row: &[Value]) -> Result<Value, Error> {
+    let identifiers = context.row_identifiers().ok_or_else(|| Error::unsupported("ctid in this place", ""))?;
+    quorate_budget::check()?;
+    Ok(Value::of(locked(identifiers).identify(row)))
+}
+
+/// From a `tid`, a storage id and an ordinal to that part of the row's key; NULL if the table has no such row.
+fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
+    let (tid, ordinal) = (*arguments[0].datum::<Tid>()?, arguments[2].as_i64().unwrap_or(0) as usize);
+    let part = context.row_identifiers().and_then(|identifiers| {
+        locked(identifiers).row(tid).filter(|row| row[0] == arguments[1])?.get(ordinal).cloned()
+    });
+    Ok(part.unwrap_or(Value::Null))
+}
+
+impl Level {
+    fn ctid(&mut self, relation: usize, table: &Table, position: Option<u32>) -> Typed {
+        let mut row = vec![(Expr::Constant(Value::Oid(table.storage_id)), Type::Oid)];
+        for column in table.key_columns().iter().filter(|_| !table.needs_row_key()) {
+            row.push((Expr::Column(self.place(relation, *column, position)), table.columns[*column].ty.base()));
+        }
+        if table.needs_row_key() {
+            self.relations[relation].named.iter().for_each(|named| named.note(0..table.columns.len()));
+            row.push((Expr::Column(self.key_place(relation)), Type::Bytea));
+        }
+        stable_call(ROW_IDENTIFIER, row, Extended::Tid.ty(), Body::Code(identify))
+    }
+
+    /// `leaf` computes it from the whole row of a partitioned table.
+    fn tableoid(&mut self, relation: usize, leaf: Option<Expr>) -> Typed {
+        let own = self.relations[relation].system_oid.unwrap_or(self.relations[relation].table);
+        let mut oid = leaf.unwrap_or(Expr::Constant(Value::Oid(own)));
+        oid.map_columns(&mut |column| self.hidden_place(relation, column, None));
+        if self.nullable.contains(&relation) {
+            let branches = vec![(Expr::Column(self.presence_place(relation)), oid)];
+            oid = Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) };
+        }
+        // A bare constant would be taken for a literal.
+        Typed::new(Expr::Coalesce(vec![oid]), Type::Oid)
+    }
+}
+
+impl Binder<'_> {
+    /// The system column that a name means in the level `distance` further out; `None` if it means none.
+    pub(crate) fn system_column(
+        &mut self,
+        distance: usize,
+        alias: Option<&String>,
+        name: &str,
+        position: Option<u32>,
+    ) -> Result<Option<Typed>, Error> {
+        if !matches!(name, "ctid" | "tableoid" | "xmax" | "xmin" | "cmin" | "cmax") {
+            return Ok(None);
+        }
+        let outer = self.outer.len() - distance;
+        let level = self.outer.get_mut(outer).unwrap_or(&mut self.level);
+        let is_candidate = |at: &usize| {
+            let relation = &level.relations[*at];
+            let is_view = self.catalog.table_by_id(relation.table).is_some_and(|table| !table.has_storage());
+            (relation.named.is_some() || (name == "tableoid" && relation.system_oid.is_some()))
+                && !is_view
+                && !level.is_behind_alias(*at)
+                && alias.is_none_or(|alias| relation.alias == *alias)
+        };
+        let relation = match level.visible().filter(is_candidate).collect::<Vec<_>>()[..] {
+            [] => return Ok(None),
+            [relation] => relation,
+            _ => {
+                let message = format!("column reference \"{name}\" is ambiguous");
+                return Err(Error::new(SqlState::AMBIGUOUS_COLUMN, message).located(position));
+            }
+        };
+        let (found, is_returning) = (&level.relations[relation], level.scope.clause == Clause::Returning);
+        found.named.iter().for_each(Named::note_system_column);
+        // A historical snapshot may have other columns.
+        let is_same = |table: &Table| {
+            table.columns.iter().map(|it| it.number()).eq(found.columns.iter().map(|it| it.number).filter(|it| *it > 0))
+        };
+        let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
+        match (name, table, &self.returned_xmax) {
+            // The present bounds need not be those of the snapshot.
+            ("tableoid", Some(table), _) if table.is_partitioned() && !self.pasts.is_empty() => {
+                let feature = "tableoid of a partitioned table with AS OF SYSTEM TIME";
+                Err(Error::unsupported(feature, "Use BEGIN AS OF SYSTEM TIME.").located(position))
+            }
+            ("tableoid", ..) => {
+                let leaf =
+                    table.filter(|table| table.is_partitioned()).map(|table| self.leaf_oid(table)).transpose()?;
+                Ok(Some(self.outer.get_mut(outer).unwrap_or(&mut self.level).tableoid(relation, leaf)))
+            }
+            ("ctid", Some(table), _) if !table.needs_row_key() || !is_returning => {
+                Ok(Some(level.ctid(relation, table, position)))
+            }
+            ("xmax", _, Some(xmax)) if is_returning && distance == 0 => Ok(Some(Typed::new(xmax.clone(), Type::Int64))),
+            _ => {
+                let hint = "Identify rows by a primary key, and keep a version number in a column.";
+                Err(Error::unsupported(format_args!("the system column {name} in this place"), hint).located(position))
+            }
+        }
+    }
+
+    /// Turns each conjunct `ctid = value` into a condition on the row's key, which an access path can use.
+    pub(crate) fn look_up_by_ctid(&mut self, condition: &mut Expr) -> Result<(), Error> {
+        let (function, row, tid) = match condition {
+            Expr::And(conjuncts) => return conjuncts.iter_mut().try_for_each(|it| self.look_up_by_ctid(it)),
+            Expr::Binary(binary) if binary.0.op == BinaryOp::Equal => match (&binary.1, &binary.2) {
+                (Expr::Function(function, row), tid) | (tid, Expr::Function(function, row))
+                    if function.name == ROW_IDENTIFIER && is_fixed(tid) && !tid.is_relational() =>
+                {
+                    (function, row, tid)
+                }
+                _ => return Ok(()),
+            },
+            _ => return Ok(()),
+        };
+        let mut conjuncts = Vec::new();
+        for (ordinal, (column, ty)) in row.iter().zip(&function.arguments).enumerate().skip(1) {
+            let ordinal = (Expr::Constant(Value::Int64(ordinal as i64)), Type::Int64);
+            let arguments = vec![(tid.clone(), Extended::Tid.ty()), (row[0].clone(), Type::Oid), ordinal];
+            let part = stable_call("row_key", arguments, ty.clone(), Body::Code(key_part));
+            conjuncts.push(self.binary(BinaryOp::Equal, Typed::new(column.clone(), ty.clone()), part)?.expr);
+        }
+        *condition = Expr::And(conjuncts);
+        Ok(())
+    }
+}

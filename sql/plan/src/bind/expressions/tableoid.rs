@@ -1,0 +1,46 @@
+//! `tableoid` of a partitioned table. A row is always in the leaf that its key leads to, so the value is computed.
+
+use std::sync::Arc;
+
+use super::system_columns::stable_call;
+use crate::bind::binder::Binder;
+use crate::catalog::Table;
+use crate::context::EvalContext;
+use crate::error::Error;
+use crate::functions::Body;
+use crate::logical::expression::Expr;
+use crate::types::Type;
+use crate::value::Value;
+
+/// The arguments are, for each partitioned table from the top down: its OID, the length of its key, and the key.
+fn leaf_oid(context: &dyn EvalContext, mut arguments: &[Value]) -> Result<Value, Error> {
+    let mut found = arguments.first().cloned().unwrap_or(Value::Null);
+    while let [Value::Oid(oid), Value::Int64(length), rest @ ..] = arguments {
+        let (key, rest) = rest.split_at(*length as usize);
+        arguments = rest;
+        if found == Value::Oid(*oid) {
+            let partitioning = context.catalog().and_then(|catalog| catalog.table_by_id(*oid)?.partitioning.as_ref());
+            let Some(partitioning) = partitioning else { return Ok(Value::Null) };
+            found = partitioning.find(key)?.map_or(Value::Null, |at| Value::Oid(partitioning.partitions[at].table));
+        }
+    }
+    Ok(found)
+}
+
+impl Binder<'_> {
+    /// The OID of the leaf that holds a row, over the whole rows of a partitioned table.
+    pub(crate) fn leaf_oid(&self, table: &Arc<Table>) -> Result<Expr, Error> {
+        let mut arguments = Vec::new();
+        for node in self.partition_tree(self.catalog, table)?.nodes {
+            arguments.push((Expr::Constant(Value::Oid(node.key.table.id)), Type::Oid));
+            arguments.push((Expr::Constant(Value::Int64(node.key.parts.len() as i64)), Type::Int64));
+            let types = node.key.partitioning.keys.iter().map(|key| key.ty.base());
+            arguments.extend(node.key.parts.into_iter().zip(types));
+        }
+        let mut call = stable_call("partition_of_row", arguments, Type::Oid, Body::Code(leaf_oid)).expr;
+        if let Expr::Function(function, _) = &mut call {
+            function.strict = false;
+        }
+        Ok(call)
+    }
+}

@@ -1,0 +1,250 @@
+//! Resolution of the names of types and functions, which may depend on the catalog.
+
+use sqlparser::ast;
+
+use super::domains::Declaration;
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::level::Level;
+use crate::bind::name_scope::Clause;
+use crate::bind::writes::triggers::trigger_level;
+use crate::cast::CastContext;
+use crate::catalog::definition::qualified_name;
+use crate::catalog::{Catalog, CatalogType, Object, Routine, Table, no_schema, text_in_new_version, user_type_of};
+use crate::error::{Error, SqlState};
+use crate::extended::reg::NamedOid;
+use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
+use crate::parse::ddl::Indexed;
+use crate::parse::qualified::check_parts;
+use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
+use crate::parse::{Positions, fold, stored};
+use crate::types::{Extended, Type};
+use crate::value::Value;
+
+/// The composite type of a table's rows.
+pub(crate) fn row_type(table: &Table) -> Type {
+    table.row_type()
+}
+
+impl<'a> Binder<'a> {
+    /// The type that a statement names. For a domain this is its base type.
+    pub(crate) fn type_named(&mut self, written: &ast::DataType) -> Result<Type, Error> {
+        self.type_and_domain(written).map(|(ty, _)| ty)
+    }
+
+    /// As [`Binder::type_named`], with the id of the domain if it names one.
+    pub(crate) fn type_and_domain(&mut self, written: &ast::DataType) -> Result<(Type, Option<u32>), Error> {
+        let named = type_or_reference(written)?;
+        let found = self.catalog_type(&named)?;
+        if let (Some(found), Some((None, _))) = (found, name_of(&named))
+            && !matches!(found.object, Object::Extension(_))
+            && let Some(schema) = found.object.schema()
+        {
+            self.found_on_path(type_start(written).and_then(|start| self.positions.at(start)), &schema.name);
+        }
+        let domain = found.and_then(CatalogType::domain).map(|domain| domain.shape.id);
+        Ok((found.map_or(named, CatalogType::value_type), domain))
+    }
+
+    /// The type that a reference means, or the present version of a user-defined type.
+    ///
+    /// # Errors
+    /// 42704; 3F000 and 42501 for the schema.
+    pub fn present_type(&mut self, ty: &Type) -> Result<Type, Error> {
+        Ok(self.catalog_type(ty)?.map_or_else(|| ty.clone(), CatalogType::value_type))
+    }
+
+    /// Finds a type that is not built in; the plan relies on the result.
+    ///
+    /// # Errors
+    /// As [`Binder::present_type`]; 0A000 for an array of a domain.
+    pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
+        let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
+        let found = catalog.resolve_type(ty, |schema, name| self.find_type(schema, name, &mut rows))?;
+        let Some(found) = found else { return Ok(None) };
+        if found.is_array && found.domain().is_some() {
+            return Err(Error::unsupported("an array of a domain", "Use a domain over an array type."));
+        }
+        if self.binds_new_expression() && matches!(found.object, Object::Table(_)) {
+            return Err(Error::unsupported("a table's row type in a stored expression", "Use a composite type."));
+        }
+        rows.extend(catalog.domain_chain(found.object.id()).skip(1).map(|base| base.shape.id));
+        self.rely_on_rows(rows.into_iter().chain([found.object.id()]));
+        Ok(Some(found))
+    }
+
+    /// Resolves the types that the client gave for the parameters.
+    ///
+    /// # Errors
+    /// As [`Binder::catalog_type`].
+    pub fn resolve_parameter_types(&mut self) -> Result<(), Error> {
+        for at in 0..self.parameters.len() {
+            let Some(declared) = self.parameters[at].take() else { continue };
+            let found = self.catalog_type(&declared)?;
+            let ty = found.map_or(declared, CatalogType::value_type);
+            if let Some(domain) = found.and_then(CatalogType::domain) {
+                self.check_parameter(at, &ty, domain.shape.id)?;
+            }
+            self.parameters[at] = Some(ty);
+        }
+        Ok(())
+    }
+
+    /// `operand::written`
+    pub(crate) fn cast_to(&mut self, operand: Typed, written: &ast::DataType) -> Result<Typed, Error> {
+        let (target, domain) = self.type_and_domain(written)?;
+        // A cast of a constant leaves no trace in the bound expression, but an older binary could not read its text.
+        self.require_level_to_store(target.feature_level(), format_args!("the type {target}"))?;
+        let value = self.coerce(operand, &target, CastContext::Explicit)?;
+        let value = match domain {
+            Some(id) => self.checked_by_domain(value, &target, id)?,
+            None => value,
+        };
+        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, target) })
+    }
+
+    /// The name of a type as the session would write it, with its modifier.
+    pub(crate) fn visible_type_name(&self, ty: &Type) -> String {
+        match (self.catalog.type_by_oid(ty.oid()), self.context.search_path()) {
+            (Some(found), Ok(path)) => self.catalog.visible_type_name(&path, found),
+            _ => ty.to_string(),
+        }
+    }
+
+    /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that
+    /// stored text does not depend on the search path. `read` is the value of the literal.
+    pub(crate) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
+        self.readings.as_ref()?;
+        if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {
+            let found = self.catalog.type_by_oid(*oid)?;
+            return Some(
+                qualified_name(found.schema_name(), found.object.name()) + if found.is_array { "[]" } else { "" },
+            );
+        }
+        let arguments = match ty.extended()? {
+            Extended::Regproc => "",
+            Extended::Regprocedure => written.as_str().and_then(|text| text.get(text.find('(')?..))?,
+            _ => return None,
+        };
+        let routine = self.catalog.routine(read.datum::<NamedOid>().ok()?.oid)?;
+        Some(qualified_name(&routine.schema.name, &routine.name) + arguments)
+    }
+
+    /// The session's name for the domain that `written` names, if it names one.
+    pub(crate) fn visible_domain_name(&mut self, written: &ast::DataType) -> Option<String> {
+        let found = self.catalog_type(&type_or_reference(written).ok()?).ok()??;
+        found.domain().and(Some(self.catalog.visible_type_name(&self.context.search_path().ok()?, found)))
+    }
+
+    /// The registry's name for a function that a statement names, perhaps with its schema.
+    pub(crate) fn function_name(&mut self, written: &ast::ObjectName) -> Result<String, Error> {
+        let parts: Option<Vec<String>> = written.0.iter().map(|part| part.as_ident().map(fold)).collect();
+        check_parts(parts.as_deref().unwrap_or_default(), 2)?;
+        let name = match parts.as_deref() {
+            Some([name]) => name,
+            Some([schema, name]) if schema == "pg_catalog" => name,
+            Some([schema, name]) if schema == "information_schema" && name.starts_with("_pg_") => name,
+            Some([schema, name]) if self.is_in_extension_schema(schema, name) => {
+                self.relied_path()?.require_usage(self.catalog, Some(schema))?;
+                name
+            }
+            Some([schema, _]) if self.catalog.schema_oid(schema).is_none() => return Err(no_schema(schema)),
+            _ => return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {written} does not exist"))),
+        };
+        self.rely_on_rows(self.catalog.extension_of_function(name).map(|extension| extension.id));
+        Ok(name.clone())
+    }
+
+    /// Whether an extension that is installed in this schema has a function of this name.
+    fn is_in_extension_schema(&self, schema: &str, name: &str) -> bool {
+        // pgcrypto has its own copy of this built-in function.
+        let copy = (name == "gen_random_uuid").then_some("pgcrypto");
+        let providers = overloads(name).iter().filter_map(Procedure::extension).chain(copy);
+        providers.filter_map(|name| self.catalog.extension(name)).any(|found| found.schema_name() == schema)
+    }
+
+    /// Whether a built-in exists in this database.
+    pub(crate) fn is_installed(&self, procedure: &Procedure) -> bool {
+        procedure.extension().is_none_or(|name| self.catalog.extension(name).is_some())
+    }
+
+    /// Resolves an operator, unless it belongs to `pg_trgm` and that is not installed.
+    pub(crate) fn installed_operator(&mut self, op: BinaryOp, left: &Type, right: &Type) -> Result<BinaryFn, Error> {
+        let function = resolve_binary(op, left, right)?;
+        if trigram::provides(&function) && !self.binds_stored_text {
+            let extension = self.catalog.extension(trigram::PG_TRGM).ok_or_else(|| {
+                let call = format!("{} {} {}", left.plain_name(), op.symbol(), right.plain_name());
+                Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {call}"))
+                    .with_hint("Run CREATE EXTENSION pg_trgm to compare texts with this operator.")
+            })?;
+            self.rely_on_rows(Some(extension.id));
+        }
+        Ok(function)
+    }
+
+    /// An expression as the session wrote it, with its types and functions named as stored text names them.
+    pub(crate) fn with_stored_type_names(&self, text: &str) -> String {
+        with_names(text, |Name { is_function, schema, name }| {
+            if is_function {
+                return self.is_in_extension_schema(schema?, name).then(|| crate::keywords::quote_ident(name));
+            }
+            let found =
+                self.catalog.find_type(&self.context.search_path().ok()?, schema, name, &mut Vec::new()).ok()?;
+            Some(if found.is_array { found.stored_name() + "[]" } else { found.stored_name() })
+        })
+    }
+
+    /// Rewrites the literals of user-defined types in a table's stored expressions, so that they mean the same values
+    /// in the catalog `after`.
+    ///
+    /// # Errors
+    /// Any error from binding the stored expressions.
+    pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
+        let old = table.clone();
+        let of_table = || self.over(&old, Clause::Check).level;
+        let rewrite = |text: &mut String, ty: Option<&Type>, level| self.rewrite_labels(text, ty, level, after);
+        for column in &mut table.columns {
+            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty), of_table()))?;
+        }
+        for index in &mut table.indexes {
+            for key in &mut index.keys {
+                if let Indexed::Expression(text) = &mut key.indexed {
+                    rewrite(text, None, of_table())?;
+                }
+            }
+            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None, of_table()))?;
+        }
+        for text in table.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
+            rewrite(text, None, trigger_level(&old))?;
+        }
+        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None, of_table()))
+    }
+
+    /// As [`Binder::rewrite_literals`], for the defaults of a routine's parameters.
+    ///
+    /// # Errors
+    /// Any error from binding them.
+    pub fn rewrite_default_literals(&self, routine: &mut Routine, after: &Catalog) -> Result<(), Error> {
+        for parameter in &mut routine.parameters {
+            let Some(text) = &mut parameter.default else { continue };
+            let ty = parameter.ty.resolved(self.catalog).map(|(ty, _)| ty);
+            self.rewrite_labels(text, ty.as_ref(), Level::new(None, Clause::Default), after)?;
+        }
+        Ok(())
+    }
+
+    fn rewrite_labels(&self, text: &mut String, ty: Option<&Type>, level: Level, after: &Catalog) -> Result<(), Error> {
+        let positions = Positions::new(text);
+        let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
+        binder.level = level;
+        (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
+        let typed = binder.stored(text)?;
+        ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
+        let readings = binder.readings.unwrap_or_default();
+        *text = stored::with_constants(text, &|place| {
+            let (_, value) = readings.iter().find(|(at, _)| *at == place)?;
+            let ty = user_type_of(value)?;
+            text_in_new_version(value, &ty, &after.current_type(&ty))
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! Calls that run at most once per statement.
+//!
+//! An uncorrelated subquery that calls routines is lazy: it runs when its value is first needed. So is one that
+//! contains or follows a built-in function with side effects, which keeps `currval` after `nextval`. The parts of a
+//! condition that are the same for all rows run before the first row instead, so that access paths and pushdown can use
+//! them.
+
+use super::binder::Binder;
+use crate::answer::Column;
+use crate::logical::conditions::null;
+use crate::logical::expression::Expr;
+use crate::logical::init_plan::{BoundPrerequisite, Timing};
+use crate::logical::query::{BoundQuery, BoundSource};
+use crate::logical::routine_call::{Callee, Calls as _, is_volatile};
+use crate::types::Type;
+
+/// The numbers of prerequisites and of routines before a subquery is bound.
+#[derive(Clone, Copy)]
+pub(crate) struct SubqueryStart(usize, usize);
+
+fn is_row_independent(expr: &Expr) -> bool {
+    let is_order_sensitive = |callee: &Callee| matches!(callee, Callee::Subquery { has_side_effects: true, .. });
+    !expr.uses_columns() && !expr.is_volatile() && !expr.has_effects() && !expr.any_call(is_order_sensitive)
+}
+
+impl Binder<'_> {
+    pub(crate) fn subquery_start(&self) -> SubqueryStart {
+        SubqueryStart(self.prerequisites.len(), self.routines.len())
+    }
+
+    /// The value of an uncorrelated subquery. If it is lazy, so are its own prerequisites.
+    pub(crate) fn subquery_slot(&mut self, prerequisite: BoundPrerequisite, start: SubqueryStart) -> Expr {
+        let (SubqueryStart(first, routines), last) = (start, self.prerequisites.len());
+        let plan = prerequisite.query().filter(|_| !self.routines.is_empty());
+        let has_calls = self.routines.len() > routines || plan.is_some_and(BoundQuery::has_calls);
+        let has_effects =
+            self.routines[routines..].iter().any(|it| is_volatile(it)) || plan.is_some_and(BoundQuery::has_effects);
+        // Without routines a statement takes no mark, so a subquery that ran late would see the statement's writes.
+        let reads_nothing =
+            first == last && prerequisite.query().is_some_and(|it| matches!(it.source, BoundSource::OneRow));
+        let may_run_late = self.only_reads || reads_nothing;
+        let has_side_effects = prerequisite.query().is_some_and(BoundQuery::is_volatile) && self.has_side_effect_call;
+        self.prerequisites.push(prerequisite);
+        let is_lazy = has_calls || (self.has_side_effect_call && may_run_late);
+        if !is_lazy {
+            // This one runs before the first row, and it may depend on the side effects of those before it.
+            self.run_side_effects_first();
+            return Expr::Slot(last);
+        }
+        self.has_lazy_subquery = true;
+        let slots = Vec::from_iter((first..=last).filter(|slot| !self.prerequisites[*slot].is_lazy()));
+        for slot in &slots {
+            let own = std::mem::replace(&mut self.prerequisites[*slot], BoundPrerequisite::Unused);
+            self.prerequisites[*slot] = own.timed(Timing::Lazy);
+        }
+        self.side_effect_slots.extend(slots.iter().filter(|_| !has_calls));
+        Callee::Subquery { slots, has_effects, has_side_effects }.over(Vec::new())
+    }
+
+    fn run_side_effects_first(&mut self) {
+        for slot in std::mem::take(&mut self.side_effect_slots) {
+            if let BoundPrerequisite::Calling(calling) = &mut self.prerequisites[slot] {
+                calling.timing = Timing::Required;
+            }
+        }
+    }
+
+    /// Moves an expression without columns before the first row, if it must be awaited.
+    pub(crate) fn evaluated_first(&mut self, expr: Expr) -> Expr {
+        if !expr.must_await() {
+            return expr;
+        }
+        let timing = if expr.has_effects() { Timing::Required } else { Timing::Speculative };
+        self.run_first(expr, timing)
+    }
+
+    /// Evaluates an expression without columns before the first row, and returns its value.
+    pub(crate) fn run_first(&mut self, expr: Expr, timing: Timing) -> Expr {
+        let columns = vec![Column::plain("?column?", Type::Unknown)];
+        let plan = BoundQuery { output: vec![expr], ..BoundQuery::of_rows(BoundSource::OneRow, Vec::new(), columns) };
+        self.prerequisites.push(BoundPrerequisite::Scalar(Box::new(plan)).timed(timing));
+        Expr::Slot(self.prerequisites.len() - 1)
+    }
+
+    /// Moves the row-independent calls of a condition before the first row. NULL must count as false for it.
+    pub(crate) fn hoist_calls(&mut self, condition: &mut Expr) {
+        if !self.routines.is_empty() || self.has_lazy_subquery {
+            self.hoist_within(condition, &[], true);
+        }
+    }
+
+    /// The value of `condition` matters only if all `guards` hold. `is_conjunct`: every row must pass it.
+    fn hoist_within(&mut self, condition: &mut Expr, guards: &[Expr], is_conjunct: bool) {
+        if !condition.calls_routine() {
+            return;
+        }
+        let (is_and, is_whole) = (matches!(condition, Expr::And(_)), is_row_independent(condition));
+        if let (Expr::And(parts) | Expr::Or(parts), false) = (&mut *condition, is_whole) {
+            let guard_of = |part: &Expr| {
+                let guard = || Expr::IsTruth { operand: Box::new(part.clone()), truth: true, negated: !is_and };
+                (is_row_independent(part) && !part.calls_routine()).then(guard)
+            };
+            let mut guards = Vec::from_iter(guards.iter().cloned().chain(parts.iter().filter_map(guard_of)));
+            for part in parts.iter_mut().filter(|part| part.calls_routine()) {
+                self.hoist_within(part, &guards, is_conjunct && is_and);
+                guards.extend(guard_of(part));
+            }
+            return;
+        }
+        let (is_certain, is_outermost) = (is_conjunct && guards.is_empty(), self.outer.is_empty());
+        let may_run_first =
+            |callee: &Callee| matches!(callee, Callee::Subquery { has_effects, .. } if !has_effects || is_outermost);
+        condition.rewrite(&mut |part| match part {
+            _ if !part.calls_routine() => Some(part.clone()),
+            Expr::Call(callee, _) if is_certain && may_run_first(callee) => self.eager_subquery(callee),
+            _ if is_row_independent(part) => Some(self.evaluated_first(match guards {
+                [] => part.clone(),
+                _ => Expr::Case {
+                    branches: vec![(Expr::And(guards.to_vec()), part.clone())],
+                    otherwise: Box::new(null()),
+                },
+            })),
+            // Their operands are evaluated only for some rows.
+            Expr::Case { .. } | Expr::CaseOf { .. } | Expr::Coalesce(_) | Expr::And(_) | Expr::Or(_) => {
+                Some(part.clone())
+            }
+            _ => None,
+        });
+    }
+
+    /// Makes a lazy subquery run before the first row, and returns its value.
+    fn eager_subquery(&mut self, callee: &Callee) -> Option<Expr> {
+        let Callee::Subquery { slots, has_effects, .. } = callee else { return None };
+        for slot in slots {
+            let own = std::mem::replace(&mut self.prerequisites[*slot], BoundPrerequisite::Unused);
+            self.prerequisites[*slot] = match own {
+                BoundPrerequisite::Calling(calling) if calling.timing == Timing::Lazy => match calling.prerequisite {
+                    inner @ (BoundPrerequisite::Calling(_) | BoundPrerequisite::Unused) => inner,
+                    inner if *has_effects => inner.timed(Timing::Required),
+                    // It may still become a semi join.
+                    inner @ BoundPrerequisite::List(..) => inner,
+                    inner => inner.timed(Timing::Speculative),
+                },
+                other => other,
+            };
+        }
+        slots.last().copied().map(Expr::Slot)
+    }
+}

@@ -1,0 +1,423 @@
+//! One level of a query while it is bound: its relations, the columns that are used of them, and the aggregates and windows met so far.
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::binder::Typed;
+use super::expressions::collation::Collation;
+use super::expressions::domains::Declaration;
+use super::name_scope::{Clause, NameScope};
+use super::names::ambiguous_table;
+use super::needs::Named;
+use super::queries::joins::aliases::JoinAlias;
+use super::queries::search_cycle::UNEXPANDED;
+use super::views::written::Overlay;
+use crate::answer::Column;
+use crate::error::{Error, SqlState};
+use crate::logical::expression::Expr;
+use crate::logical::relational::{AggregateCall, WindowCall};
+use crate::types::Type;
+
+/// A column that a query can name.
+#[derive(Clone, Debug)]
+pub struct RelationColumn {
+    /// The name.
+    pub name: String,
+    /// The type.
+    pub ty: Type,
+    /// The column's number in its table, from 1; 0 if it is not one of a table.
+    pub number: i16,
+    /// The name of its ICU collation, if it has one.
+    pub collation: Option<Arc<str>>,
+    /// Whether it is of a domain.
+    pub declaration: Declaration,
+}
+
+impl From<(String, Type)> for RelationColumn {
+    fn from((name, ty): (String, Type)) -> RelationColumn {
+        RelationColumn { name, ty, number: 0, collation: None, declaration: Declaration::Unknown }
+    }
+}
+
+impl From<&Column> for RelationColumn {
+    fn from(column: &Column) -> RelationColumn {
+        let declaration = column.domain.map_or(Declaration::Unknown, Declaration::Domain);
+        RelationColumn {
+            collation: column.collation.clone(),
+            declaration,
+            ..(column.name.clone(), column.ty.clone()).into()
+        }
+    }
+}
+
+/// What FROM gives.
+#[derive(Clone, Debug)]
+pub struct Relation {
+    /// The name by which columns may be qualified.
+    pub alias: String,
+    /// The schema by which the name may be qualified; `None` once there is an alias.
+    pub schema: Option<String>,
+    /// The table's id, or 0.
+    pub table: u32,
+    /// All columns.
+    pub columns: Vec<RelationColumn>,
+    /// Those that are named, where that takes a privilege.
+    pub named: Option<Named>,
+    /// Its columns have the names that stored text knows. Those that were added to the table later have none.
+    pub is_pinned: bool,
+    /// The `tableoid` of a system table.
+    pub system_oid: Option<u32>,
+    /// Set if it is a view that is written or locked. `columns` are then those of the base table, without names.
+    pub overlay: Option<Overlay>,
+}
+
+/// The `number` of the hidden column that is true in every row of its relation.
+const PRESENCE: i16 = -1;
+/// The `number` of the hidden column with the key of a table's rows.
+const ROW_KEY: i16 = -2;
+
+impl RelationColumn {
+    /// A result column with its name, type and collation.
+    pub(crate) fn as_result(&self) -> Column {
+        let (collation, domain) = (self.collation.clone(), self.declaration.domain());
+        Column { collation, domain, ..Column::plain(self.name.clone(), self.ty.clone()) }
+    }
+
+    pub(crate) fn is_presence(&self) -> bool {
+        self.number == PRESENCE
+    }
+}
+
+impl Relation {
+    /// The columns that names refer to. Hidden ones have no name.
+    pub(crate) fn shown_columns(&self) -> &[RelationColumn] {
+        self.overlay.as_ref().map_or(&self.columns, |overlay| &overlay.columns)
+    }
+
+    /// The indexes of the shown columns that `relation.*` stands for.
+    pub(crate) fn visible_columns(&self) -> Vec<usize> {
+        let columns = self.shown_columns();
+        (0..columns.len()).filter(|column| !columns[*column].name.is_empty()).collect()
+    }
+}
+
+/// A column of a level's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Used {
+    /// The relation, by its place in FROM.
+    pub relation: usize,
+    /// The column in it.
+    pub column: usize,
+    /// Where it was first named, for errors.
+    pub position: Option<u32>,
+}
+
+/// A column that JOIN ... USING or NATURAL JOIN makes of two.
+#[derive(Clone, Debug)]
+pub struct Merged {
+    /// The name.
+    pub name: String,
+    /// Its value.
+    pub expr: Expr,
+    /// The type of both sides.
+    pub ty: Type,
+    /// The merged collation of both sides.
+    pub collation: Collation,
+    /// The columns that it stands for. An unqualified name means it, and `*` gives it once.
+    pub hides: Vec<Star>,
+    /// The two columns that are compared.
+    pub sides: [Star; 2],
+    /// The relations of its join.
+    pub relations: std::ops::Range<usize>,
+    /// The column whose value it has without a conversion, if there is one.
+    pub origin: Option<Star>,
+}
+
+/// A column of `*`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Star {
+    /// A relation's.
+    Column {
+        /// The relation, by its place in FROM.
+        relation: usize,
+        /// The column in it.
+        column: usize,
+    },
+    /// One made by USING, by its place in [`Level::merged`].
+    Merged(usize),
+    /// One of a join with an alias.
+    Joined {
+        /// The alias, by its place in [`Level::join_aliases`].
+        join: usize,
+        /// The column in it.
+        column: usize,
+    },
+}
+
+/// One query level.
+#[derive(Debug)]
+pub struct Level {
+    /// FROM, from left to right.
+    pub relations: Vec<Relation>,
+    /// Of the expression that is being bound.
+    pub(crate) scope: NameScope,
+    /// The row that expressions see holds these columns, in this order.
+    pub used: Vec<Used>,
+    /// Those of FROM that refer to others on their left.
+    pub lateral: Vec<usize>,
+    /// Those of FROM that are subqueries.
+    pub derived: Vec<usize>,
+    /// The relations for which an outer join may supply NULLs.
+    pub nullable: Vec<usize>,
+    /// The relations that are calls of a function with a scalar result. Their whole row is that value.
+    pub scalar_functions: Vec<usize>,
+    /// The names after FOR UPDATE OF or FOR SHARE OF, or `None` for a clause without OF.
+    pub(crate) locked: Vec<Option<String>>,
+    /// Columns made by USING.
+    pub merged: Vec<Merged>,
+    /// The aliases of joins, inner ones first.
+    pub(crate) join_aliases: Vec<JoinAlias>,
+    /// What `*` stands for.
+    pub star: Vec<Star>,
+    /// WINDOW.
+    pub named_windows: Vec<ast::NamedWindowDefinition>,
+    /// Aggregates found so far.
+    pub aggregates: Vec<AggregateCall>,
+    /// Window functions found so far.
+    pub windows: Vec<WindowCall>,
+    /// Set-returning functions found so far: their arrays, with the type of the elements.
+    pub sets: Vec<(Expr, Type)>,
+    /// Whether GROUPING was found.
+    pub grouping: bool,
+    /// Whether FROM is certain to give no rows.
+    pub void: bool,
+}
+
+impl Level {
+    /// A level whose expressions are in `clause` unless another scope is entered.
+    pub fn new(relation: Option<Relation>, clause: Clause) -> Level {
+        let relations: Vec<Relation> = relation.into_iter().collect();
+        let columns = relations.first().map(Relation::visible_columns).unwrap_or_default();
+        Level {
+            scope: clause.into(),
+            star: columns.into_iter().map(|column| Star::Column { relation: 0, column }).collect(),
+            named_windows: Vec::new(),
+            relations,
+            used: Vec::new(),
+            lateral: Vec::new(),
+            derived: Vec::new(),
+            nullable: Vec::new(),
+            scalar_functions: Vec::new(),
+            locked: Vec::new(),
+            merged: Vec::new(),
+            join_aliases: Vec::new(),
+            aggregates: Vec::new(),
+            windows: Vec::new(),
+            sets: Vec::new(),
+            grouping: false,
+            void: false,
+        }
+    }
+
+    /// The column that a name means here; `None` if there is none.
+    ///
+    /// # Errors
+    /// 42702 for a name that several relations have.
+    pub(crate) fn find(
+        &mut self,
+        qualifier: Option<(Option<&String>, &String)>,
+        name: &str,
+        position: Option<u32>,
+    ) -> Result<Option<Typed>, Error> {
+        Ok(self.find_star(qualifier, name)?.map(|star| self.typed(star, position)))
+    }
+
+    /// As [`Level::find`], without using the column.
+    pub(crate) fn find_star(
+        &self,
+        qualifier: Option<(Option<&String>, &String)>,
+        name: &str,
+    ) -> Result<Option<Star>, Error> {
+        let found = self.candidates(qualifier, name)?;
+        if qualifier.is_none() {
+            // The latest merge of a name stands for the earlier ones; others may be about relations that cannot be seen from here.
+            let stands_for_all = |merged: &Merged| {
+                merged.name == name && !found.is_empty() && found.iter().all(|column| merged.hides.contains(column))
+            };
+            if let Some(merged) = self.merged.iter().rposition(stands_for_all) {
+                return Ok(Some(Star::Merged(merged)));
+            }
+        }
+        match found[..] {
+            [] => Ok(None),
+            [star] => Ok(Some(star)),
+            _ => Err(Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))),
+        }
+    }
+
+    /// The visible columns with this name, before USING merges any.
+    pub(crate) fn candidates(
+        &self,
+        qualifier: Option<(Option<&String>, &String)>,
+        name: &str,
+    ) -> Result<Vec<Star>, Error> {
+        let (mut found, mut tables) = (Vec::new(), 0);
+        for relation in self.visible() {
+            let candidate = &self.relations[relation];
+            let is_meant = qualifier.is_none_or(|(schema, table)| {
+                candidate.alias == *table && schema.is_none_or(|schema| candidate.schema.as_ref() == Some(schema))
+            });
+            if is_meant && !self.is_behind_alias(relation) {
+                let columns = candidate.shown_columns().iter().enumerate().filter(|(_, column)| column.name == name);
+                found.extend(columns.map(|(column, _)| Star::Column { relation, column }));
+                tables += 1;
+            }
+        }
+        for (join, alias) in self.visible_aliases() {
+            if qualifier.map_or(alias.hides_relations, |(schema, table)| schema.is_none() && alias.name == *table) {
+                found.extend(self.joined_columns(join).into_iter().filter(|star| self.star_name(*star) == name));
+                tables += 1;
+            }
+        }
+        match qualifier {
+            Some((_, table)) if tables > 1 => Err(ambiguous_table(table)),
+            _ => Ok(found),
+        }
+    }
+
+    pub(crate) fn star_name(&self, star: Star) -> &str {
+        match star {
+            Star::Column { relation, column } => &self.relations[relation].shown_columns()[column].name,
+            Star::Merged(merged) => &self.merged[merged].name,
+            Star::Joined { join, column } => &self.join_aliases[join].columns[column].0,
+        }
+    }
+
+    /// Whether `*` leaves it out.
+    pub(crate) fn is_unexpanded(&self, star: Star) -> bool {
+        matches!(star, Star::Column { relation, column }
+            if self.relations[relation].shown_columns()[column].number == UNEXPANDED)
+    }
+
+    /// The value and type of a column.
+    pub(crate) fn typed(&mut self, star: Star, position: Option<u32>) -> Typed {
+        match star {
+            Star::Column { relation, column } => {
+                let found = &self.relations[relation].shown_columns()[column];
+                let (ty, collation) = (found.ty.clone(), Collation::of_column(found.collation.as_ref()));
+                let declaration = found.declaration;
+                Typed { collation, declaration, ..Typed::new(self.value(relation, column, position), ty) }
+            }
+            Star::Merged(merged) => {
+                let Merged { expr, ty, collation, .. } = &self.merged[merged];
+                Typed { collation: collation.clone(), ..Typed::new(expr.clone(), ty.clone()) }
+            }
+            Star::Joined { join, column } => self.typed(self.join_aliases[join].columns[column].1, position),
+        }
+    }
+
+    /// The relations that names may mean, by their places in FROM.
+    pub(crate) fn visible(&self) -> std::ops::Range<usize> {
+        self.scope.relations.clone().unwrap_or(0..self.relations.len())
+    }
+
+    pub(crate) fn is_visible(&self, schema: Option<&String>, alias: &str) -> bool {
+        self.visible()
+            .map(|place| &self.relations[place])
+            .any(|relation| relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema))
+            || (schema.is_none() && self.join_named(alias).is_some())
+    }
+
+    /// The value of a shown column.
+    pub(crate) fn value(&mut self, relation: usize, column: usize, position: Option<u32>) -> Expr {
+        let Relation { overlay: Some(overlay), named, .. } = &self.relations[relation] else {
+            return Expr::Column(self.place(relation, column, position));
+        };
+        named.iter().for_each(|named| named.note([column]));
+        overlay.reads.iter().for_each(|(named, columns)| named.note(columns.iter().copied()));
+        let mut value = overlay.values[column].clone();
+        value.map_columns(&mut |base| self.hidden_place(relation, base, position));
+        value
+    }
+
+    /// The table's id and the column's number that a result reports for the column at this place.
+    pub(crate) fn origin(&self, place: usize) -> (u32, i16) {
+        let (relation, column) = self.column_at(place);
+        let is_it = |value: &Expr| matches!(value, Expr::Column(base) if *base == self.used[place].column);
+        let number = match &relation.overlay {
+            Some(overlay) => overlay.values.iter().position(is_it).map_or(0, |shown| overlay.columns[shown].number),
+            None => column.number,
+        };
+        if number > 0 { (relation.table, number) } else { (0, 0) }
+    }
+
+    /// The place of a column in the rows, which is made if there is none yet.
+    pub fn place(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
+        self.relations[relation].named.iter().for_each(|named| named.note([column]));
+        self.hidden_place(relation, column, position)
+    }
+
+    /// The same for a column that is needed to find or lock rows, and whose values the user learns nothing of.
+    pub(crate) fn hidden_place(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
+        let known = self.used.iter().position(|used| (used.relation, used.column) == (relation, column));
+        known.unwrap_or_else(|| {
+            self.used.push(Used { relation, column, position });
+            self.used.len() - 1
+        })
+    }
+
+    /// The place of the key of a table's rows. Only a tree of operators can provide it.
+    pub(crate) fn key_place(&mut self, relation: usize) -> usize {
+        let column = self.key_column(relation);
+        self.hidden_place(relation, column, None)
+    }
+
+    /// The hidden column for the key, which directly follows those of the table.
+    fn key_column(&mut self, relation: usize) -> usize {
+        let relation = &mut self.relations[relation];
+        let column = relation.columns.iter().take_while(|column| column.number >= 0).count();
+        if relation.columns.len() == column {
+            relation.columns.push(RelationColumn { number: ROW_KEY, ..(String::new(), Type::Bytea).into() });
+        }
+        column
+    }
+
+    /// Whether the column at this place is the key of a table's rows.
+    pub(crate) fn is_key(&self, place: usize) -> bool {
+        self.column_at(place).1.number == ROW_KEY
+    }
+
+    pub(crate) fn uses_key(&self) -> bool {
+        (0..self.used.len()).any(|place| self.is_key(place))
+    }
+
+    /// The place of a hidden column that is NULL only where an outer join found no row of the relation.
+    pub(crate) fn presence_place(&mut self, relation: usize) -> usize {
+        self.key_column(relation);
+        let columns = &mut self.relations[relation].columns;
+        let column = columns.iter().position(RelationColumn::is_presence).unwrap_or_else(|| {
+            columns.push(RelationColumn { number: PRESENCE, ..(String::new(), Type::Bool).into() });
+            columns.len() - 1
+        });
+        self.hidden_place(relation, column, None)
+    }
+
+    /// Makes the rows hold all columns of the first relation in their order, before any other use.
+    pub fn use_all(&mut self) {
+        let columns = self.relations.first().map_or(0, |relation| relation.columns.len());
+        self.used = (0..columns).map(|column| Used { relation: 0, column, position: None }).collect();
+    }
+
+    /// The columns used of one relation.
+    pub fn used_of(&self, relation: usize) -> Vec<usize> {
+        self.used.iter().filter(|used| used.relation == relation).map(|used| used.column).collect()
+    }
+
+    /// The column at a place of the rows, and its relation.
+    pub fn column_at(&self, place: usize) -> (&Relation, &RelationColumn) {
+        let used = self.used[place];
+        let relation = &self.relations[used.relation];
+        (relation, &relation.columns[used.column])
+    }
+}

@@ -1,0 +1,143 @@
+//! Where an expression stands: which relations its names may mean, and which calls it may make.
+//!
+//! A level's scope changes only for the time of a closure (`Binder::within`), so none is left behind by an error or forgotten by the next clause.
+
+use std::ops::Range;
+
+use crate::error::{Error, SqlState};
+
+/// The part of a statement that an expression is in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clause {
+    /// The select list, DISTINCT ON and ORDER BY.
+    Output,
+    /// FROM itself, where only the arguments of functions are expressions.
+    From,
+    /// ON and USING.
+    Join,
+    /// WHERE.
+    Where,
+    /// GROUP BY.
+    GroupBy,
+    /// HAVING.
+    Having,
+    /// LIMIT and FETCH.
+    Limit,
+    /// OFFSET.
+    Offset,
+    /// VALUES.
+    Values,
+    /// SET of UPDATE.
+    Set,
+    /// The condition of a WHEN clause of MERGE.
+    MergeWhen,
+    /// RETURNING.
+    Returning,
+    /// A column's DEFAULT.
+    Default,
+    /// CHECK.
+    Check,
+    /// The key or the predicate of an index.
+    Index,
+    /// What a column is worked out by: GENERATED, and USING of a change of its type.
+    Generation,
+    /// WHEN of a trigger.
+    TriggerCondition,
+    /// USING and WITH CHECK of a policy.
+    Policy,
+    /// The arguments of EXECUTE.
+    Execute,
+    /// The arguments of CALL.
+    Call,
+    /// The moment of AS OF SYSTEM TIME.
+    AsOf,
+    /// Inside the call of an aggregate.
+    Aggregate,
+    /// Inside the call of a window function, its window included.
+    Window,
+}
+
+/// What an expression may refer to at its own level.
+#[derive(Clone, Debug)]
+pub struct NameScope {
+    /// Where it is.
+    pub clause: Clause,
+    /// The relations that it sees, by their places in FROM; `None` for all.
+    pub relations: Option<Range<usize>>,
+}
+
+impl From<Clause> for NameScope {
+    fn from(clause: Clause) -> NameScope {
+        NameScope { clause, relations: None }
+    }
+}
+
+impl Clause {
+    /// Its scope where only these relations are seen.
+    pub fn seeing(self, relations: Range<usize>) -> NameScope {
+        NameScope { clause: self, relations: Some(relations) }
+    }
+
+    /// As errors call it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Clause::Output => "SELECT",
+            Clause::AsOf => "AS OF SYSTEM TIME",
+            Clause::From => "functions in FROM",
+            Clause::Join => "JOIN/ON",
+            Clause::Where => "WHERE",
+            Clause::GroupBy => "GROUP BY",
+            Clause::Having => "HAVING",
+            Clause::Limit => "LIMIT",
+            Clause::Offset => "OFFSET",
+            Clause::Values => "VALUES",
+            Clause::Set => "UPDATE",
+            Clause::MergeWhen => "MERGE WHEN conditions",
+            Clause::Returning => "RETURNING",
+            Clause::Default => "DEFAULT expressions",
+            Clause::Check => "check constraints",
+            Clause::Index => "index expressions",
+            Clause::Generation => "column generation expressions",
+            Clause::TriggerCondition => "trigger WHEN conditions",
+            Clause::Policy => "policy expressions",
+            Clause::Execute => "EXECUTE parameters",
+            Clause::Call => "CALL arguments",
+            Clause::Aggregate => "calls of aggregates",
+            Clause::Window => "calls of window functions",
+        }
+    }
+
+    /// 42803 unless an aggregate may be called here.
+    pub(crate) fn admit_aggregate(self) -> Result<(), Error> {
+        match self {
+            Clause::Output | Clause::Having | Clause::Window => Ok(()),
+            Clause::Aggregate => Err(Error::new(SqlState::GROUPING_ERROR, "aggregate function calls cannot be nested")),
+            _ => Err(self.refusal(SqlState::GROUPING_ERROR, "aggregate")),
+        }
+    }
+
+    /// 42P20, or 42803 inside an aggregate, unless a window function may be called here.
+    pub(crate) fn admit_window(self) -> Result<(), Error> {
+        let code = match self {
+            Clause::Output => return Ok(()),
+            Clause::Aggregate => SqlState::GROUPING_ERROR,
+            _ => SqlState::WINDOWING_ERROR,
+        };
+        Err(self.refusal(code, "window").with_hint(
+            "Window functions are allowed only in the select list and ORDER BY. Compute them in a subquery in \
+             FROM.",
+        ))
+    }
+
+    /// 0A000 unless a set-returning function may be called here.
+    pub(crate) fn admit_set(self) -> Result<(), Error> {
+        match self {
+            Clause::Output => Ok(()),
+            _ => Err(self.refusal(SqlState::FEATURE_NOT_SUPPORTED, "set-returning")),
+        }
+    }
+
+    fn refusal(self, code: SqlState, kind: &str) -> Error {
+        Error::new(code, format!("{kind} functions are not allowed in {}", self.name()))
+    }
+}

@@ -1,0 +1,17 @@
+//! Binds queries: FROM, grouping, the select list, WITH, set operations and locking clauses.
+
+pub mod past;
+
+pub(crate) mod joins;
+pub(crate) mod locking;
+pub(crate) mod output;
+pub(crate) mod search_cycle;
+pub(crate) mod select;
+pub(crate) mod table_functions;
+pub(crate) mod untyped;
+pub(crate) mod with;
+
+mod from;
+mod grouping;
+mod recursion;
+mod stages;

@@ -1,0 +1,273 @@
+//! The select list: its columns, their names, and the hidden columns that sort keys need.
+
+use std::sync::Arc;
+
+use sqlparser::ast::{self, SelectItem};
+
+use super::untyped::UntypedColumns;
+use crate::answer::Column;
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::expressions::collation::Collation;
+use crate::bind::expressions::records::is_all_fields;
+use crate::bind::level::{Level, Star};
+use crate::bind::name_scope::Clause;
+use crate::error::{Error, SqlState};
+use crate::functions::require_comparable;
+use crate::logical::conditions::same;
+use crate::logical::expression::Expr;
+use crate::logical::query::SortKey;
+use crate::parse::{SortOrder, column_name, fold, sort_order};
+use crate::types::Type;
+
+/// The select list while it is being bound: the visible columns, then hidden sort keys.
+#[derive(Default)]
+pub(crate) struct Output {
+    pub(crate) exprs: Vec<Expr>,
+    pub(crate) types: Vec<Type>,
+    /// Of the visible ones.
+    pub(crate) columns: Vec<Column>,
+    /// Which of them have no type of their own, and are taken as text unless a set operation knows better.
+    pub(crate) untyped: UntypedColumns,
+}
+
+impl Output {
+    fn push(&mut self, expr: Expr, ty: Type, column: Column) {
+        self.exprs.push(expr);
+        self.types.push(ty);
+        self.columns.push(column);
+    }
+
+    /// The place of an expression, which is added as a hidden one if need be.
+    pub(crate) fn place(&mut self, typed: Typed) -> usize {
+        let known = self.exprs.iter().position(|other| same(other, &typed.expr));
+        known.unwrap_or_else(|| {
+            self.exprs.push(typed.expr);
+            self.types.push(typed.ty);
+            self.exprs.len() - 1
+        })
+    }
+}
+
+impl Binder<'_> {
+    /// The places of DISTINCT ON's columns in the output, hidden ones added behind.
+    pub(crate) fn distinct_on(&mut self, exprs: &[ast::Expr], output: &mut Output) -> Result<Vec<usize>, Error> {
+        let mut places = Vec::with_capacity(exprs.len());
+        for expr in exprs {
+            let place = match self.output_reference(expr, &output.columns, &output.exprs, "DISTINCT ON")? {
+                Some(place) => place,
+                None => {
+                    let typed = self.expression(expr)?;
+                    let typed = self.settle(typed)?;
+                    output.place(typed)
+                }
+            };
+            require_comparable(&output.types[place], "an equality operator")?;
+            places.push(place);
+        }
+        Ok(places)
+    }
+
+    pub(crate) fn select_item(&mut self, item: &SelectItem, output: &mut Output) -> Result<(), Error> {
+        match item {
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } if is_all_fields(expr) => {
+                for (name, value) in self.all_fields(expr)? {
+                    let (collation, domain) = (value.collation.for_column(), value.declaration.domain());
+                    let column = Column { collation, domain, ..Column::plain(name, value.ty.clone()) };
+                    output.push(value.expr, value.ty, column);
+                }
+                Ok(())
+            }
+            SelectItem::UnnamedExpr(expr) => self.output_column(expr, None, output),
+            SelectItem::ExprWithAlias { expr, alias } => self.output_column(expr, Some(fold(alias)), output),
+            SelectItem::Wildcard(options) => {
+                refuse_wildcard_options(options)?;
+                if self.level.relations.is_empty() {
+                    return Err(Error::syntax("SELECT * with no tables specified is not valid"));
+                }
+                for star in self.level.star.clone() {
+                    output_star(&mut self.level, star, output);
+                }
+                Ok(())
+            }
+            SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
+                refuse_wildcard_options(options)?;
+                if let Some(columns) = self.level.columns_of_join(name) {
+                    columns.into_iter().for_each(|star| output_star(&mut self.level, star, output));
+                    return Ok(());
+                }
+                if let Some(fields) = self.variable_fields(name)? {
+                    return fields.iter().try_for_each(|field| self.output_column(field, None, output));
+                }
+                let relation = self.relation_of_wildcard(name)?;
+                for column in self.level.relations[relation].visible_columns() {
+                    output_star(&mut self.level, Star::Column { relation, column }, output);
+                }
+                Ok(())
+            }
+            other => Err(Error::unsupported(format_args!("the output {other}"), "")),
+        }
+    }
+
+    fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
+        let typed = self.expression(expr)?;
+        self.note_untyped(&typed, output.columns.len(), &mut output.untyped);
+        let domain = typed.declaration.domain();
+        let Typed { expr: bound, ty, collation, .. } = self.settle(typed)?;
+        let mut column =
+            Column::plain(alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned()), ty.clone());
+        (column.collation, column.domain) = (collation.for_column(), domain);
+        if let Expr::Column(place) = &bound {
+            (column.table_oid, column.column_no) = self.level.origin(*place);
+        }
+        output.push(bound, ty, column);
+        Ok(())
+    }
+
+    /// The output of RETURNING.
+    ///
+    /// # Errors
+    /// As for a select list.
+    pub fn returning(&mut self, items: &[SelectItem]) -> Result<(Vec<Expr>, Arc<[Column]>), Error> {
+        let mut output = Output::default();
+        for item in items {
+            self.within(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
+        }
+        if output.exprs.iter().any(Expr::is_relational) {
+            return Err(Error::unsupported(
+                "a correlated subquery in RETURNING",
+                "Read the value with a separate SELECT.",
+            ));
+        }
+        Ok((output.exprs, output.columns.into()))
+    }
+
+    /// The keys of ORDER BY with their collations, which [`Binder::collated_keys`] applies.
+    pub(crate) fn order_items(
+        &mut self,
+        query: &ast::Query,
+        output: &mut Output,
+    ) -> Result<Vec<(SortKey, Collation)>, Error> {
+        let mut items = Vec::new();
+        for key in order_expressions(query)? {
+            let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
+            let (place, collation) =
+                match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
+                    Some(place) => (place, Collation::of_column(output.columns[place].collation.as_ref())),
+                    None => {
+                        let typed = self.expression(&key.expr)?;
+                        let typed = self.settle(typed)?;
+                        let collation = typed.collation.clone();
+                        (output.place(typed), collation)
+                    }
+                };
+            require_comparable(&output.types[place], "an ordering operator")
+                .map_err(|error| self.locate(error, &key.expr))?;
+            items.push((SortKey { place, descending, nulls_first }, collation.unless(is_bytewise)));
+        }
+        Ok(items)
+    }
+
+    /// Makes each key that has an ICU collation refer to a hidden column with its sort key.
+    pub(crate) fn collated_keys(
+        &mut self,
+        items: Vec<(SortKey, Collation)>,
+        output: &mut Output,
+    ) -> Result<Vec<SortKey>, Error> {
+        let mut keys = Vec::with_capacity(items.len());
+        for (mut key, collation) in items {
+            if collation.icu()?.is_some() {
+                let value = Typed::new(output.exprs[key.place].clone(), output.types[key.place].clone());
+                if value.expr.is_volatile() {
+                    let feature = "ordering a volatile expression by an ICU collation";
+                    return Err(Error::unsupported(feature, "Compute the value in a subquery in FROM."));
+                }
+                key.place = output.place(self.sortable(value, &collation)?);
+            }
+            keys.push(key);
+        }
+        Ok(keys)
+    }
+
+    /// The output column that a bare name or number stands for.
+    ///
+    /// # Errors
+    /// 42702 for a name that different columns have, 42P10 for a number that none has.
+    pub(crate) fn output_reference(
+        &self,
+        expr: &ast::Expr,
+        columns: &[Column],
+        exprs: &[Expr],
+        clause: &str,
+    ) -> Result<Option<usize>, Error> {
+        match expr {
+            ast::Expr::Identifier(ident) => {
+                let name = fold(ident);
+                let mut matching = (0..columns.len()).filter(|n| columns[*n].name == name);
+                let Some(first) = matching.next() else { return Ok(None) };
+                if matching.any(|other| !same(&exprs[first], &exprs[other])) {
+                    let error = Error::new(SqlState::AMBIGUOUS_COLUMN, format!("{clause} \"{name}\" is ambiguous"));
+                    return Err(self.locate(error, expr));
+                }
+                Ok(Some(first))
+            }
+            ast::Expr::Value(value) => match &value.value {
+                ast::Value::Number(text, _) => match text.parse::<usize>() {
+                    Ok(number) if (1..=columns.len()).contains(&number) => Ok(Some(number - 1)),
+                    Ok(number) => {
+                        let error = Error::new(
+                            SqlState::INVALID_COLUMN_REFERENCE,
+                            format!("{clause} position {number} is not in select list"),
+                        );
+                        Err(self.locate(error, expr))
+                    }
+                    Err(_) => Err(self.locate(Error::syntax(format!("non-integer constant in {clause}")), expr)),
+                },
+                _ => Ok(None),
+            },
+            _ => Ok(None),
+        }
+    }
+}
+
+pub(crate) fn order_expressions(query: &ast::Query) -> Result<&[ast::OrderByExpr], Error> {
+    match query.order_by.as_ref().map(|order| &order.kind) {
+        None => Ok(&[]),
+        Some(ast::OrderByKind::Expressions(keys)) => Ok(keys),
+        Some(ast::OrderByKind::All(_)) => Err(Error::syntax("syntax error at or near \"ALL\"")),
+    }
+}
+
+fn refuse_wildcard_options(options: &ast::WildcardAdditionalOptions) -> Result<(), Error> {
+    let extended = options.opt_ilike.is_some()
+        || options.opt_exclude.is_some()
+        || options.opt_except.is_some()
+        || options.opt_replace.is_some()
+        || options.opt_rename.is_some()
+        || options.opt_alias.is_some();
+    if extended {
+        Err(Error::unsupported("a modifier after * in the select list", "Name the columns."))
+    } else {
+        Ok(())
+    }
+}
+
+/// Adds a column of `*` to the select list.
+fn output_star(level: &mut Level, mut star: Star, output: &mut Output) {
+    if level.is_unexpanded(star) {
+        return;
+    }
+    let (name, Typed { expr, ty, collation, declaration, .. }) =
+        (level.star_name(star).to_owned(), level.typed(star, None));
+    let mut result =
+        Column { collation: collation.for_column(), domain: declaration.domain(), ..Column::plain(name, ty.clone()) };
+    while let Star::Joined { join, column } = star {
+        star = level.join_aliases[join].columns[column].1;
+    }
+    if let Star::Column { relation, column } = star {
+        let relation = &level.relations[relation];
+        let origin = &relation.shown_columns()[column];
+        (result.table_oid, result.column_no) = (if origin.number > 0 { relation.table } else { 0 }, origin.number);
+        result.collation.clone_from(&origin.collation);
+    }
+    output.push(expr, ty, result);
+}

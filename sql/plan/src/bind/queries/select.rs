@@ -1,0 +1,378 @@
+//! Binds SELECT and VALUES.
+//!
+//! A query over one source becomes the fixed stages of a [`BoundQuery`]. Any other becomes a tree of [`Node`]s.
+
+use sqlparser::ast::{self, SetExpr};
+
+use super::output::{Output, order_expressions};
+use super::stages::Stages;
+use crate::bind::binder::Binder;
+use crate::bind::expressions::collation::Collation;
+use crate::bind::level::Level;
+use crate::bind::name_scope::Clause;
+use crate::cast::CastContext;
+use crate::error::{Error, SqlState};
+use crate::functions::require_comparable;
+use crate::logical::conditions::{conjunction, conjuncts};
+use crate::logical::expression::Expr;
+use crate::logical::query::{BoundQuery, BoundScan, BoundSource, Grouping, SortKey};
+use crate::logical::relational::{AggregateCall, Node, SetKind};
+use crate::logical::volatile::refuse_acting;
+use crate::parse::syntax::DeepCopy;
+use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
+use crate::types::Type;
+
+impl Binder<'_> {
+    /// Plans a query at the present level.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+        refuse_clauses(query)?;
+        let visible = self.with.len();
+        self.bind_ctes_of(query)?;
+        let plan = self.query_body(query).map(|plan| self.end_with(visible, plan));
+        self.with.truncate(visible);
+        plan
+    }
+
+    fn query_body(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+        match &*query.body {
+            SetExpr::Select(select) => self.select(query, select),
+            SetExpr::Values(values) => self.values(query, values),
+            SetExpr::Query(inner) => {
+                if query.order_by.is_none()
+                    && query.limit_clause.is_none()
+                    && query.fetch.is_none()
+                    && query.locks.is_empty()
+                {
+                    return self.query(inner);
+                }
+                let plan = self.query(inner)?;
+                self.over_subquery(query, plan)
+            }
+            SetExpr::Table(table) => {
+                let parts = table.schema_name.iter().chain(&table.table_name).cloned();
+                let parts = parts.map(ast::ObjectNamePart::Identifier).collect();
+                let plan = self.whole_table(&ast::ObjectName(parts))?;
+                self.over_subquery(query, plan)
+            }
+            SetExpr::SetOperation { .. } => {
+                let plan = self.set_operation(&query.body)?;
+                self.over_subquery(query, plan)
+            }
+            _ => Err(Error::internal("a refused query was planned")),
+        }
+    }
+
+    /// An arm of a set operation.
+    pub(crate) fn arm(&mut self, body: &SetExpr) -> Result<BoundQuery, Error> {
+        self.untyped.clear();
+        match body {
+            SetExpr::SetOperation { .. } => self.deeper(|binder| binder.set_operation(body)),
+            SetExpr::Query(inner) => self.query(inner),
+            other => {
+                let query = bare_query(other.deep_copy());
+                refuse_clauses(&query)?;
+                self.query_body(&query)
+            }
+        }
+    }
+
+    fn select(&mut self, query: &ast::Query, select: &ast::Select) -> Result<BoundQuery, Error> {
+        self.level = Level::new(None, Clause::From);
+        for clause in &query.locks {
+            match crate::parse::split_lock_clause(clause).1 {
+                Some(names) => self.level.locked.extend(names.iter().map(|name| name.as_ident().map(fold))),
+                None => self.level.locked.push(None),
+            }
+        }
+        let (mut sources, mut tree) = self.bind_from(&select.from)?;
+        if let Some(tree) = &mut tree {
+            self.guard_join_conditions(tree);
+        }
+        self.level.void = tree.as_ref().is_some_and(|tree| tree.is_void(&sources));
+        let filter = match &select.selection {
+            Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
+            None => None,
+        };
+        let mut filter = self.with_view_conditions(conjuncts(filter))?;
+
+        // Output, then GROUP BY, HAVING and ORDER BY, which may refer to it.
+        self.define_windows(&select.named_window)?;
+        let mut output = Output::default();
+        for item in &select.projection {
+            self.within(Clause::Output, |binder| binder.select_item(item, &mut output))?;
+        }
+        let visible = output.columns.len();
+        let mut having = match &select.having {
+            Some(having) => Some(self.bind_condition(having, Clause::Having)?),
+            None => None,
+        };
+        let on = match &select.distinct {
+            Some(ast::Distinct::On(exprs)) => {
+                Some(self.within(Clause::Output, |binder| binder.distinct_on(exprs, &mut output))?)
+            }
+            _ => None,
+        };
+        let order_by = self.within(Clause::Output, |binder| binder.order_items(query, &mut output))?;
+        if let Some(on) = &on {
+            let mut left: Vec<usize> = on.clone();
+            for (key, _) in &order_by {
+                if left.is_empty() {
+                    break;
+                }
+                if !on.contains(&key.place) {
+                    let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
+                    return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+                }
+                left.retain(|place| *place != key.place);
+            }
+        }
+        let distinct = matches!(select.distinct, Some(ast::Distinct::Distinct));
+        if distinct && output.exprs.len() > visible {
+            let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+        }
+        if distinct {
+            output.types.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
+        }
+        let order_by = self.collated_keys(order_by, &mut output)?;
+        let keys = self.group_keys(select, &output)?;
+        let (limit, offset) = self.limit(query)?;
+        let ties = tie_keys(query, &order_by)?;
+        let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
+        let locks = self.locks(query, &sources, tree.as_ref(), condensed)?;
+
+        if locks.is_empty() {
+            filter.iter_mut().for_each(|condition| self.as_join(condition));
+        } else if !ties.is_empty() {
+            return Err(Error::unsupported("WITH TIES in a query that locks rows", "Use LIMIT."));
+        }
+
+        let mut windows = std::mem::take(&mut self.level.windows);
+        let mut sets = std::mem::take(&mut self.level.sets);
+        let grouping = self.grouping(keys, &mut having, &mut output, &mut windows, &mut sets)?;
+        let grouped_relationally = grouping.as_ref().is_some_and(|grouping| {
+            grouping.sets.is_some()
+                || (matches!(&sources[..], [BoundSource::Cte(scan)] if scan.header.is_sorted)
+                    && grouping.aggregates.iter().any(AggregateCall::inherits_order))
+                || grouping.keys.iter().any(Expr::is_relational)
+                || grouping.aggregates.iter().any(AggregateCall::is_relational)
+        });
+        let relational = sources.len() > 1
+            || self.level.uses_key()
+            || (!locks.is_empty() && matches!(&sources[..], [BoundSource::Table(it)] if it.table.is_partitioned()))
+            || matches!(sources.first(), Some(BoundSource::Relational(_)))
+            || !windows.is_empty()
+            || !sets.is_empty()
+            || on.is_some()
+            || !ties.is_empty()
+            || grouped_relationally
+            || filter.iter().chain(&having).chain(&output.exprs).any(Expr::is_relational);
+        let locked = if relational { self.rows_to_lock(&locks, &sources, &mut output)? } else { Vec::new() };
+        let lock = locks.first().map(|(_, lock)| *lock);
+        let Output { exprs: output, mut types, columns, untyped } = output;
+        self.untyped = untyped;
+        if self.level.void && grouping.is_none() && lock.is_none() {
+            return Ok(BoundQuery::without_rows(columns.into()));
+        }
+        if lock.is_some() {
+            refuse_acting(&filter, "in the WHERE clause of a query with FOR UPDATE")?;
+        }
+        if relational {
+            if lock.is_some() {
+                refuse_acting(&output, "in a query over several relations with FOR UPDATE")?;
+            }
+            let mut stages = Stages {
+                filter,
+                grouping,
+                windows,
+                sets,
+                having,
+                output,
+                types,
+                on,
+                distinct,
+                order_by,
+                limit,
+                offset,
+                ties,
+            };
+            if !locked.is_empty() {
+                let (limit, offset, all) = (stages.limit.take(), stages.offset.take(), stages.output.len());
+                let node = self.stages(sources, tree, stages, all)?;
+                return Ok(BoundQuery { limit, offset, ..BoundQuery::locked(node, locked, columns)? });
+            }
+            let node = self.stages(sources, tree, stages, visible)?;
+            return Ok(BoundQuery::of_node(node, columns.into()));
+        }
+        let hidden = types.split_off(visible);
+        let used = self.level.used_of(0);
+        let mut source = sources.pop().unwrap_or(BoundSource::OneRow);
+        match &mut source {
+            BoundSource::Table(scan) => **scan = BoundScan { lock, ..scan.clone().wanting(used) },
+            BoundSource::Virtual(_, wanted) | BoundSource::Subquery(_, wanted) => *wanted = used,
+            BoundSource::Cte(scan) => scan.read(used),
+            _ => {}
+        }
+        if lock.is_some() && limit.is_some() && !order_by.is_empty() {
+            refuse_acting(&output, "in a query with FOR UPDATE, ORDER BY and LIMIT")?;
+        }
+        Ok(BoundQuery {
+            source,
+            filter: conjunction(filter),
+            grouping: grouping.map(|grouping| Grouping { having, ..grouping }),
+            output,
+            columns: columns.into(),
+            hidden,
+            distinct,
+            order_by,
+            limit,
+            offset,
+        })
+    }
+
+    fn limit(&mut self, query: &ast::Query) -> Result<(Option<Expr>, Option<Expr>), Error> {
+        let (limit, offset) = match &query.limit_clause {
+            Some(ast::LimitClause::LimitOffset { limit, offset, .. }) => {
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
+            }
+            Some(ast::LimitClause::OffsetCommaLimit { .. }) => {
+                return Err(Error::syntax("LIMIT #,# syntax is not supported")
+                    .with_hint("Use separate LIMIT and OFFSET clauses."));
+            }
+            None => (None, None),
+        };
+        let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
+        let fetch = query.fetch.as_ref().map(|fetch| fetch.quantity.as_ref().unwrap_or(&one));
+        let mut count = |expr: Option<&ast::Expr>, clause: Clause| -> Result<Option<Expr>, Error> {
+            let Some(expr) = expr else { return Ok(None) };
+            let typed = self.within(clause, |binder| binder.expression(expr))?;
+            let bound =
+                self.coerce(typed, &Type::Int64, CastContext::Assignment).map_err(|error| self.locate(error, expr))?;
+            if bound.uses_columns() {
+                let error = Error::new(
+                    SqlState::INVALID_COLUMN_REFERENCE,
+                    format!("argument of {} must not contain variables", clause.name()),
+                );
+                return Err(self.locate(error, expr));
+            }
+            Ok(Some(self.evaluated_first(bound)))
+        };
+        Ok((count(limit.or(fetch), Clause::Limit)?, count(offset, Clause::Offset)?))
+    }
+
+    fn values(&mut self, query: &ast::Query, values: &ast::Values) -> Result<BoundQuery, Error> {
+        self.level = Level::new(None, Clause::Values);
+        let (rows, columns) = self.value_rows(values)?;
+        let types: Vec<Type> = columns.iter().map(|column| column.ty.clone()).collect();
+        if rows.iter().flatten().any(Expr::is_relational) {
+            let row = |row: Vec<Expr>| Node::Project {
+                input: Box::new(Node::Rows(Box::new(BoundQuery::one_row()))),
+                output: row.into_iter().zip(types.iter().cloned()).collect(),
+            };
+            let both = |left, right| Node::Set {
+                kind: SetKind::Union,
+                all: true,
+                left: Box::new(left),
+                right: Box::new(right),
+            };
+            let node = rows.into_iter().map(row).reduce(both).ok_or_else(|| Error::internal("VALUES without rows"))?;
+            return self.over_subquery(query, BoundQuery::of_node(node, columns.into()));
+        }
+        self.over_subquery(query, BoundQuery::of_source(BoundSource::Values(rows.into()), columns.into()))
+    }
+
+    /// Adds the outer ORDER BY and LIMIT to a plan whose output has none of its own in use.
+    fn over_subquery(&mut self, query: &ast::Query, inner: BoundQuery) -> Result<BoundQuery, Error> {
+        if !query.locks.is_empty() {
+            return Err(Error::unsupported("FOR UPDATE at this query level", "Put it into the inner SELECT."));
+        }
+        let columns = inner.columns.clone();
+        let mut keys = Vec::new();
+        for key in order_expressions(query)? {
+            let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
+            let own: Vec<Expr> = (0..columns.len()).map(Expr::Column).collect();
+            let place = self.output_reference(&key.expr, &columns, &own, "ORDER BY")?.ok_or_else(|| {
+                let error =
+                    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid UNION/INTERSECT/EXCEPT ORDER BY clause");
+                error
+                    .with_detail("Only result column names can be used, not expressions or functions.")
+                    .with_hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause.")
+            })?;
+            require_comparable(&columns[place].ty, "an ordering operator")?;
+            let collation = Collation::of_column(columns[place].collation.as_ref());
+            keys.push((SortKey { place, descending, nulls_first }, collation.unless(is_bytewise)));
+        }
+        let mut output = Output {
+            exprs: (0..columns.len()).map(Expr::Column).collect(),
+            types: columns.iter().map(|column| column.ty.clone()).collect(),
+            ..Output::default()
+        };
+        let keys = self.collated_keys(keys, &mut output)?;
+        let (limit, offset) = self.limit(query)?;
+        let ties = tie_keys(query, &keys)?;
+        if output.exprs.len() > columns.len() {
+            let visible = (0..columns.len()).map(Expr::Column).zip(output.types.iter().cloned()).collect();
+            let with_keys = output.exprs.into_iter().zip(output.types).collect();
+            let mut node = Node::Project { input: Box::new(inner.into_node()), output: with_keys };
+            node = Node::Sort { input: Box::new(node), keys };
+            if limit.is_some() || offset.is_some() {
+                node = Node::Limit { input: Box::new(node), limit, offset, ties };
+            }
+            return Ok(BoundQuery::of_node(Node::Project { input: Box::new(node), output: visible }, columns));
+        }
+        if !ties.is_empty() || matches!(inner.source, BoundSource::Relational(_)) {
+            let mut node = inner.into_node();
+            if !keys.is_empty() {
+                node = Node::Sort { input: Box::new(node), keys };
+            }
+            if limit.is_some() || offset.is_some() {
+                node = Node::Limit { input: Box::new(node), limit, offset, ties };
+            }
+            return Ok(BoundQuery::of_node(node, columns));
+        }
+        let mut plan = if inner.limit.is_none()
+            && inner.offset.is_none()
+            && inner.order_by.is_empty()
+            && inner.output.len() == columns.len()
+        {
+            inner
+        } else {
+            BoundQuery::of_source(BoundSource::Subquery(Box::new(inner), (0..columns.len()).collect()), columns.clone())
+        };
+        if !keys.is_empty() {
+            plan.order_by = keys;
+        }
+        (plan.limit, plan.offset) = (limit, offset);
+        Ok(plan)
+    }
+}
+
+/// The places of the sort keys if the query has WITH TIES.
+fn tie_keys(query: &ast::Query, order_by: &[SortKey]) -> Result<Vec<usize>, Error> {
+    if !query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) {
+        return Ok(Vec::new());
+    }
+    if order_by.is_empty() {
+        return Err(Error::syntax("WITH TIES cannot be specified without ORDER BY clause"));
+    }
+    Ok(order_by.iter().map(|key| key.place).collect())
+}
+
+/// A query without ORDER BY, LIMIT and the like.
+pub(crate) fn bare_query(body: SetExpr) -> ast::Query {
+    ast::Query {
+        with: None,
+        body: Box::new(body),
+        order_by: None,
+        limit_clause: None,
+        fetch: None,
+        locks: Vec::new(),
+        for_clause: None,
+        settings: None,
+        format_clause: None,
+        pipe_operators: Vec::new(),
+    }
+}

@@ -1,0 +1,343 @@
+//! Functions in FROM, and set-returning functions in a select list.
+//!
+//! A set is an array expression whose elements are the rows. Only `generate_series` is produced incrementally.
+
+use sqlparser::ast::{self, FunctionArg};
+
+use super::from::rename;
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::expressions::calls::Arguments;
+use crate::bind::expressions::collation::Collation;
+use crate::bind::expressions::routine_lookup::{FunctionName, Resolution};
+use crate::bind::level::{Level, Relation};
+use crate::bind::name_scope::Clause;
+use crate::cast::{CastContext, common_type};
+use crate::error::{Error, SqlState};
+use crate::functions::{BinaryOp, is_aggregate, overloads, resolve_binary};
+use crate::logical::conditions::same;
+use crate::logical::expression::Expr;
+use crate::logical::query::{BoundQuery, BoundSource};
+use crate::logical::relational::Node;
+use crate::logical::series::SeriesPlan;
+use crate::parse::ddl::RoutineKind;
+use crate::parse::fold;
+use crate::types::{Field, Type};
+use crate::value::Value;
+
+/// The rows of one function call.
+struct Set {
+    array: Expr,
+    element: Type,
+}
+
+/// Whether a function returns a set.
+pub(crate) fn is_set_returning(name: &str) -> bool {
+    matches!(name, "generate_series" | "unnest") || overloads(name).iter().any(|procedure| procedure.returns_set)
+}
+
+/// 42601 unless a function with this result takes a column definition list.
+fn admit_definitions(result: &Type) -> Result<(), Error> {
+    let refused = |message: &str| Err(Error::syntax(message));
+    match result {
+        Type::Record(None) => Ok(()),
+        Type::Record(Some(_)) => refused("a column definition list is redundant for a function with OUT parameters"),
+        ty if ty.is_record() => {
+            refused("a column definition list is redundant for a function returning a named composite type")
+        }
+        _ => refused("a column definition list is only allowed for functions returning \"record\""),
+    }
+}
+
+/// Gives a built-in function that returns plain `record` the columns that the query defines for it.
+fn define_columns(set: &mut Set, fields: Vec<Field>) -> Result<(), Error> {
+    admit_definitions(&set.element)?;
+    let ty = Type::record(fields);
+    match &mut set.array {
+        Expr::Function(function, _) if is_set_returning(&function.name) => function.result = ty.clone().array(),
+        Expr::Array(element, single) if matches!(&single[..], [Expr::Function(function, _)] if function.is_typed()) => {
+            if let [Expr::Function(function, _)] = &mut single[..] {
+                function.result = ty.clone();
+            }
+            *element = ty.clone();
+        }
+        _ => {
+            return Err(Error::unsupported(
+                "a column definition list for this function",
+                "Cast its rows to a composite type.",
+            ));
+        }
+    }
+    set.element = ty;
+    Ok(())
+}
+
+impl Binder<'_> {
+    /// A function in FROM, and whether its result is a scalar. Its arguments may refer to the relations on its left.
+    pub(crate) fn function_source(
+        &mut self,
+        called: &FunctionName,
+        arguments: &[FunctionArg],
+        alias: Option<&ast::TableAlias>,
+        with_ordinality: bool,
+    ) -> Result<(BoundSource, Relation, bool), Error> {
+        self.level = Level::new(None, Clause::From);
+        let name = called.name.as_str();
+        let arguments = self.arguments(arguments)?;
+        if !self.level.sets.is_empty() {
+            let message = "set-returning functions must appear at top level of FROM";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        // `unnest` with several arrays gives one column for each.
+        let calls: Vec<Arguments> = match name {
+            "unnest" if arguments.values.len() > 1 => {
+                arguments.values.into_iter().map(|array| vec![array].into()).collect()
+            }
+            _ => vec![arguments],
+        };
+        let collations = Vec::from_iter(calls.iter().map(|call| Collation::of_all(&call.values)));
+        // The named columns of `unnest(tsvector)` say nothing about `unnest` of an array.
+        let mut declarations = overloads(name).iter().filter(|it| it.columns.len() == 1);
+        let mut out_column = declarations.find_map(|it| it.columns.first()?.name).map(str::to_owned);
+        let definitions = alias.map_or(&[][..], |alias| &alias.columns);
+        let has_types = calls.len() == 1 && definitions.iter().any(|column| column.data_type.is_some());
+        let columns = has_types.then(|| self.column_definitions(definitions)).transpose()?;
+        let defined = columns.as_ref().map(|columns| Vec::from_iter(columns.iter().map(|(field, _)| field.clone())));
+        let mut sets = Vec::with_capacity(calls.len());
+        for arguments in calls {
+            sets.push(match self.resolve_routine(called, arguments, RoutineKind::Function)? {
+                Resolution::BuiltIn(arguments) => {
+                    let mut set = self.function_rows(name, arguments)?;
+                    defined.clone().map_or(Ok(()), |fields| define_columns(&mut set, fields))?;
+                    set
+                }
+                Resolution::Routine(mut bound) => {
+                    if let Some(fields) = defined.clone() {
+                        admit_definitions(&bound.call.result_type)?;
+                        bound.call = bound.call.returning(Type::record(fields));
+                    }
+                    out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
+                    let returns_set = bound.call.routine.returns_set;
+                    let Typed { expr, ty, .. } = self.result_of_call(bound)?;
+                    Set { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
+                }
+            });
+        }
+        if let ([set], Some(columns)) = (&mut sets[..], columns) {
+            let declared = columns.iter().map(|(field, domain)| (&field.ty, *domain));
+            set.array = self.with_checked_columns(set.array.clone(), &set.element, declared)?;
+        }
+        if sets.iter().any(|set| set.element == Type::RECORD) {
+            return Err(Error::syntax("a column definition list is required for functions returning \"record\""));
+        }
+        let alias_name = alias.map(|alias| fold(&alias.name)).filter(|name| !name.is_empty());
+        let scalar_name =
+            out_column.as_deref().or(alias_name.as_deref().filter(|_| sets.len() == 1)).unwrap_or(name).to_owned();
+        let is_scalar = matches!(&sets[..], [set] if !set.element.is_record()) && !with_ordinality;
+        let mut names = vec![scalar_name; sets.len()];
+        let mut input = Node::Rows(Box::new(BoundQuery::one_row()));
+        if with_ordinality {
+            // Counting the rows must not call a routine again.
+            if sets.iter().any(|set| set.array.must_await()) {
+                let computed = |(place, set): (usize, &mut Set)| {
+                    (std::mem::replace(&mut set.array, Expr::Column(place)), set.element.clone().array())
+                };
+                input = Node::Project {
+                    input: Box::new(input),
+                    output: sets.iter_mut().enumerate().map(computed).collect(),
+                };
+            }
+            let array = self.ordinality(sets.iter().map(|set| set.array.clone()).collect(), &Type::Int64)?;
+            sets.push(Set { array, element: Type::Int64 });
+            names.push("ordinality".to_owned());
+        }
+
+        let mut columns: Vec<(String, Typed)> = Vec::new();
+        let mut collations = collations.into_iter();
+        for (place, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
+            let collation = collations.next().unwrap_or_default().passed_to(&set.element);
+            let row = Typed { collation, ..Typed::new(Expr::Column(place), set.element.clone()) };
+            match set.element.fields() {
+                Some(_) => {
+                    let fields = self.nameable_fields(&set.element).into_iter();
+                    columns.extend(fields.map(|(name, n)| (name, self.collated_field(&row, n))));
+                }
+                None => columns.push((name, row)),
+            }
+        }
+        let mut relation = Relation::of_columns(alias_name.unwrap_or_else(|| name.to_owned()), &columns);
+        rename(&mut relation, alias)?;
+        if let Some(set) = sets.first() {
+            relation.named = self.record_row_type(&set.element, !definitions.is_empty())?;
+        }
+        let source = match sets.pop() {
+            Some(Set { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {
+                BoundSource::Series(series)
+            }
+            Some(set) if is_scalar && !set.array.is_relational() => {
+                BoundSource::Unnest(Box::new(set.array), set.element)
+            }
+            last => {
+                let arrays = sets.into_iter().chain(last).map(|set| (set.array, set.element)).collect();
+                let input = Box::new(Node::Expand { input: Box::new(input), arrays });
+                let output = columns.into_iter().map(|(_, value)| (value.expr, value.ty)).collect();
+                BoundSource::Relational(Box::new(Node::Project { input, output }))
+            }
+        };
+        Ok((source, relation, is_scalar))
+    }
+
+    /// The columns of a column definition list, each with its domain.
+    fn column_definitions(
+        &mut self,
+        definitions: &[ast::TableAliasColumnDef],
+    ) -> Result<Vec<(Field, Option<u32>)>, Error> {
+        let mut fields: Vec<(Field, Option<u32>)> = Vec::with_capacity(definitions.len());
+        for definition in definitions {
+            let name = fold(&definition.name);
+            let written =
+                definition.data_type.as_ref().ok_or_else(|| Error::syntax(format!("column \"{name}\" has no type")))?;
+            if fields.iter().any(|(field, _)| field.name == name) {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column name \"{name}\" specified more than once"),
+                ));
+            }
+            let (ty, domain) = self.type_and_domain(written)?;
+            fields.push((Field::new(name, ty), domain));
+        }
+        Ok(fields)
+    }
+
+    /// A set-returning function in a select list.
+    pub(crate) fn set_returning(&mut self, name: &str, arguments: Arguments) -> Result<Typed, Error> {
+        self.admit_set_of(arguments.values.iter().map(|argument| &argument.expr))?;
+        let Set { array, element } = self.function_rows(name, arguments)?;
+        Ok(self.element_of(array, element))
+    }
+
+    /// 0A000 unless a set-returning function may be called here with these arguments.
+    pub(crate) fn admit_set_of<'e>(&self, arguments: impl IntoIterator<Item = &'e Expr>) -> Result<(), Error> {
+        self.level.scope.clause.admit_set()?;
+        let mut is_nested = false;
+        for argument in arguments {
+            argument.walk(&mut |part| is_nested |= matches!(part, Expr::Element(_)));
+        }
+        if is_nested {
+            return Err(Error::unsupported(
+                "nesting set-returning functions",
+                "Move the inner call into a subquery in FROM.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The current element of a set in the select list.
+    pub(crate) fn element_of(&mut self, array: Expr, element: Type) -> Typed {
+        let sets = &mut self.level.sets;
+        let earlier = sets.iter().position(|(other, _)| !array.is_volatile() && same(other, &array));
+        let index = earlier.unwrap_or_else(|| {
+            sets.push((array, element.clone()));
+            sets.len() - 1
+        });
+        Typed::new(Expr::Element(index), element)
+    }
+
+    /// The rows of a call. A function that does not return a set gives one row.
+    fn function_rows(&mut self, name: &str, mut arguments: Arguments) -> Result<Set, Error> {
+        if name == "grouping" {
+            return Err(Error::syntax("GROUPING is not allowed in FROM"));
+        }
+        if is_aggregate(name) {
+            return Err(Error::new(
+                SqlState::GROUPING_ERROR,
+                "aggregate functions are not allowed in functions in FROM",
+            ));
+        }
+        if !is_set_returning(name) {
+            let value = self.named_call(name, arguments)?;
+            let Typed { expr, ty, .. } = self.settle(value)?;
+            return Ok(Set { array: Expr::Array(ty.clone(), vec![expr]), element: ty });
+        }
+        let array = match (name, arguments.values.len()) {
+            ("generate_series", 2 | 3) if arguments.is_positional() => {
+                let start = arguments.values.remove(0);
+                let (array, element) = self.series(start, arguments.values)?;
+                return Ok(Set { array, element });
+            }
+            ("unnest", 1) if arguments.values[0].ty == Type::Unknown => {
+                return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, "function unnest(unknown) is not unique")
+                    .with_hint("Cast the argument to an array type or to tsvector."));
+            }
+            ("unnest", 1) if arguments.values[0].ty.category() == crate::types::Category::Array => {
+                self.vector_as_array(arguments.values.remove(0))?
+            }
+            _ => self.call_with(name, arguments)?,
+        };
+        let Type::Array(element) = array.ty else { return Err(Error::internal(format!("{name} returned no set"))) };
+        Ok(Set { array: array.expr, element: *element })
+    }
+
+    /// The numbers of the elements of the longest of some arrays.
+    fn ordinality(&mut self, arrays: Vec<Expr>, ty: &Type) -> Result<Expr, Error> {
+        // The type of the elements does not matter for counting them.
+        let counts =
+            arrays.into_iter().map(|array| self.call("cardinality", vec![Typed::new(array, Type::Text.array())]));
+        let counts = counts.collect::<Result<Vec<_>, _>>()?;
+        let stop = self.named_call("greatest", counts.into())?;
+        let stop = self.coerce(stop, ty, CastContext::Implicit)?;
+        self.count_to(stop, ty)
+    }
+
+    /// The numbers from 1.
+    fn count_to(&mut self, stop: Expr, ty: &Type) -> Result<Expr, Error> {
+        let one = if *ty == Type::Int64 { Value::Int64(1) } else { Value::Int32(1) };
+        let one = Expr::Constant(one);
+        let add = resolve_binary(BinaryOp::Add, ty, ty)?;
+        Ok(Expr::Series(Box::new(SeriesPlan { start: one.clone(), stop, step: one, add, ty: ty.clone() })))
+    }
+
+    fn series(&mut self, start: Typed, rest: Vec<Typed>) -> Result<(Expr, Type), Error> {
+        let mut rest = rest.into_iter();
+        let stop = rest.next().ok_or_else(|| Error::internal("generate_series was counted wrong"))?;
+        let step = rest.next();
+        let ends = vec![start.ty.clone(), stop.ty.clone()];
+        let numeric = ends
+            .iter()
+            .chain(step.as_ref().map(|step| &step.ty))
+            .all(|ty| ty.is_integer() || matches!(ty, Type::Numeric(_) | Type::Unknown));
+        let (ty, step) = if numeric {
+            let mut types = ends;
+            types.extend(step.as_ref().map(|step| step.ty.clone()));
+            let ty = match common_type("generate_series", &types)? {
+                Type::Int16 | Type::Text => Type::Int32,
+                other => other.base(),
+            };
+            let step = step.unwrap_or(Typed::new(Expr::Constant(Value::Int32(1)), Type::Int32));
+            let step = self.coerce(step, &ty, CastContext::Implicit)?;
+            (ty, Typed::new(step, Type::Unknown))
+        } else {
+            let ty = match common_type("generate_series", &ends)? {
+                // Of the two that would do, PostgreSQL prefers this one.
+                _ if ends.iter().all(|ty| *ty == Type::Unknown) => Type::TimestampTz(None),
+                Type::Timestamp(_) => Type::Timestamp(None),
+                Type::Date | Type::TimestampTz(_) => Type::TimestampTz(None),
+                other => {
+                    let message = format!("function generate_series({other}, {other}) does not exist");
+                    return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
+                }
+            };
+            let Some(step) = step else {
+                let message = format!("function generate_series({ty}, {ty}) does not exist");
+                return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message)
+                    .with_hint("Give an interval as the third argument."));
+            };
+            let step = self.coerce(step, &Type::INTERVAL, CastContext::Implicit)?;
+            (ty, Typed::new(step, Type::INTERVAL))
+        };
+        let step_type = if matches!(step.ty, Type::Unknown) { ty.clone() } else { step.ty.clone() };
+        let add = resolve_binary(BinaryOp::Add, &ty, &step_type)?;
+        let start = self.coerce(start, &ty, CastContext::Implicit)?;
+        let stop = self.coerce(stop, &ty, CastContext::Implicit)?;
+        Ok((Expr::Series(Box::new(SeriesPlan { start, stop, step: step.expr, add, ty: ty.clone() })), ty))
+    }
+}

@@ -1,0 +1,67 @@
+//! Checks stored expressions against the feature level and the semantics of the grid.
+
+use crate::bind::binder::Binder;
+use crate::bind::name_scope::Clause;
+use crate::catalog::{OutdatedKind, OutdatedObject};
+use crate::corrections::{Correction, Semantics};
+use crate::error::{Error, SqlState};
+use crate::logical::corrections::Analysis;
+use crate::logical::corrections::routines::routine_correction;
+use crate::logical::expression::Expr;
+
+impl Binder<'_> {
+    /// The outdated indexes, check constraints and generated columns of the catalog.
+    pub fn outdated_objects(&self) -> Vec<OutdatedObject> {
+        let mut objects = Vec::new();
+        for table in self.catalog.tables() {
+            let mut note = |kind, name: &str, correction: Option<Correction>| {
+                let object = |correction| OutdatedObject {
+                    table: table.display_name(),
+                    kind,
+                    name: name.to_owned(),
+                    correction,
+                };
+                objects.extend(correction.map(object));
+            };
+            // An expression that cannot be bound is reported by every write to its table.
+            let of = |old: Semantics, bind: &dyn Fn() -> Option<Expr>| {
+                // A correction that the binder applies shows only in an expression that is bound without it.
+                let expr = old.max(Semantics::before(Correction::SubstrPositions)).apply(bind)?;
+                Analysis::of_table(table, old)
+                    .correction(&expr)
+                    .or_else(|| routine_correction(self.catalog, old, &expr))
+            };
+            for index in table.indexes.iter().filter(|index| index.semantics < Semantics::CURRENT) {
+                let correction = self.bound_index(table, index).ok().and_then(|bound| bound.outdated_by(table));
+                note(OutdatedKind::Index(index.id), &index.name, correction);
+            }
+            for check in table.checks.iter().filter(|check| check.semantics < Semantics::CURRENT) {
+                let bind = || self.over(table, Clause::Check).stored_condition(&check.expression).ok();
+                note(OutdatedKind::Check, &check.name, of(check.semantics, &bind));
+            }
+            for column in table.columns.iter().filter(|column| column.semantics < Semantics::CURRENT) {
+                let Some(text) = column.generation() else { continue };
+                let bind = || self.over(table, Clause::Generation).stored_value(text, column).ok();
+                note(OutdatedKind::GeneratedColumn, &column.name, of(column.semantics, &bind));
+            }
+        }
+        objects
+    }
+
+    /// Whether the text is about to be stored as an expression or a query. The body of a routine is bound by the rules
+    /// for statements, even while its literals are collected.
+    pub(crate) fn binds_new_expression(&self) -> bool {
+        self.readings.is_some() && self.variables.is_none()
+    }
+
+    /// Refuses a part of an expression that is about to be stored in the catalog, if it needs a higher feature level
+    /// than the grid has. Every gateway must be able to bind a stored expression.
+    pub(crate) fn require_level_to_store(&self, level: u32, written: impl std::fmt::Display) -> Result<(), Error> {
+        if !self.binds_new_expression() || self.context.grid_semantics() >= Semantics::of_level(level) {
+            return Ok(());
+        }
+        let message = format!("{written} in a table definition needs feature level {level}");
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_hint("Finalize the upgrade with quorate-admin gridUpgrade -finalize."))
+    }
+}

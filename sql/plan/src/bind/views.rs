@@ -1,0 +1,109 @@
+//! Views in statements. A view that is read becomes a subquery, which the optimizer merges into the statement.
+//!
+//! A view's query is bound in a scope of its own. It sees its [pinned names](pinned), and none of the relations or CTEs
+//! of the statement. The view's own row is among the plan's tables, so replacing the view invalidates the plan.
+
+pub mod definition;
+
+pub(crate) mod pinned;
+pub(crate) mod written;
+
+use std::sync::Arc;
+
+use sqlparser::ast;
+use written::WrittenView;
+
+use super::binder::Binder;
+use super::level::Level;
+use super::name_scope::Clause;
+use super::needs::CheckedAs;
+use crate::catalog::{PinnedNames, Table, View};
+use crate::error::{Error, SqlState};
+use crate::logical::limits::check_limits;
+use crate::logical::query::BoundQuery;
+use crate::storage::Past;
+
+/// The deepest nesting of views.
+const MAX_DEPTH: usize = 100;
+/// The most expansions in one statement. Views that name another twice double their number at each level.
+const MAX_EXPANSIONS: usize = 10_000;
+
+/// The part of a binder's state that concerns views and other stored queries.
+#[derive(Default)]
+pub(crate) struct ViewState {
+    /// Set while stored text is bound.
+    pub(crate) pinned: Option<Arc<PinnedNames>>,
+    /// Set while text is bound in order to store it.
+    pub(crate) recorded: Option<PinnedNames>,
+    /// The role whose privileges count for the relations that are named here.
+    pub(crate) checked_as: CheckedAs,
+    /// The snapshot of the view that is being expanded under AS OF SYSTEM TIME.
+    pub(crate) past: Option<Arc<dyn Past>>,
+    /// Takes the place of the current user in `security_invoker` views: the owner, for REFRESH.
+    pub(crate) invoker: Option<CheckedAs>,
+    /// The plan will not run, so views are taken as tables.
+    pub(crate) only_describes: bool,
+    /// The views that the statement writes or locks through.
+    written: Vec<Arc<WrittenView>>,
+    /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
+    pub(crate) open: Vec<u32>,
+    /// The tables whose primary keys have allowed a column outside GROUP BY, in text that is bound in order to store
+    /// it.
+    pub(crate) grouped_by_key: Vec<u32>,
+    expansions: usize,
+}
+
+impl Binder<'_> {
+    /// 54001 if one more view, or policy with a subquery, is too many.
+    pub(crate) fn count_expansion(&mut self) -> Result<(), Error> {
+        check_limits()?;
+        self.views.expansions += 1;
+        if self.views.open.len() < MAX_DEPTH && self.views.expansions <= MAX_EXPANSIONS {
+            return Ok(());
+        }
+        let message = format!(
+            "a statement can nest views and policies at most {MAX_DEPTH} deep, and use them at most {MAX_EXPANSIONS} times"
+        );
+        Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
+            .with_hint("Replace an inner view by a materialized view."))
+    }
+
+    /// Binds the parsed query of a view in the view's scope.
+    fn in_view<T>(
+        &mut self,
+        table: &Table,
+        view: &View,
+        bind: impl FnOnce(&mut Self, &ast::Query) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        if self.views.open.contains(&table.id) {
+            let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        self.count_expansion()?;
+        let query = pinned::stored_query(&view.query, &view.names)?;
+        let role = match view.security_invoker {
+            Some(true) => self.views.invoker.clone().unwrap_or(CheckedAs::Invoker),
+            _ => CheckedAs::Owner(table.acl.owner.clone()),
+        };
+        let level = std::mem::replace(&mut self.level, Level::new(None, Clause::From));
+        let around = (level, std::mem::take(&mut self.outer), std::mem::take(&mut self.untyped));
+        self.views.open.push(table.id);
+        let bound = self.with_pinned(&view.names, role, |binder| binder.deeper(|binder| bind(binder, &query)));
+        self.views.open.pop();
+        (self.level, self.outer, self.untyped) = around;
+        bound
+    }
+
+    /// The rows that the query of a view or materialized view returns.
+    pub(crate) fn view_rows(&mut self, table: &Table, view: &View) -> Result<BoundQuery, Error> {
+        let plan = self.in_view(table, view, |binder, query| binder.query(query))?;
+        let is_alike = plan.columns.len() == table.columns.len()
+            && plan.columns.iter().zip(&table.columns).all(|(found, stored)| found.ty.oid() == stored.ty.oid());
+        if !is_alike {
+            let message = format!("the query of view \"{}\" no longer returns the view's columns", table.name);
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
+                .with_hint("An object that it uses has changed. Drop the view, and create it again."));
+        }
+        Ok(if view.security_barrier == Some(true) { plan.behind_barrier() } else { plan })
+    }
+}

@@ -1,0 +1,115 @@
+//! The assignments of UPDATE: single columns, and several at once from a row of values or a subquery.
+
+pub(crate) mod target;
+
+mod parts;
+
+use std::borrow::Cow;
+
+use sqlparser::ast::{self, SetExpr};
+use target::AssignmentTarget;
+
+use crate::bind::binder::Binder;
+use crate::bind::expressions::operators::unnested;
+use crate::error::Error;
+use crate::logical::expression::Expr;
+use crate::logical::init_plan::BoundPrerequisite;
+use crate::logical::volatile::is_volatile;
+use crate::parse::parse_expression;
+use crate::parse::syntax::DeepCopy;
+
+impl Binder<'_> {
+    /// One of several columns that a subquery gives. Each asks it again, so it must give the same.
+    pub(crate) fn assigned_of_row(&mut self, value: &ast::Expr, target: &AssignmentTarget) -> Result<Expr, Error> {
+        let (before, ctes) = (self.prerequisites.len(), self.ctes.len());
+        let typed = self.expression(value)?;
+        let assigned = self.assign_to(typed, target)?;
+        let differs = |first: &BoundPrerequisite| first.query().is_some_and(|plan| plan.is_volatile());
+        if is_volatile(&assigned)
+            || self.prerequisites[before..].iter().any(differs)
+            || self.ctes[ctes..].iter().any(|cte| cte.plan.is_volatile())
+        {
+            return Err(Error::unsupported(
+                "a multiple-column assignment from a volatile subquery",
+                "Assign the columns one by one.",
+            ));
+        }
+        Ok(assigned)
+    }
+}
+
+/// The columns of one assignment with their values: `a = 1`, `(a, b) = (1, 2)`, or `(a, b) = (SELECT …)`.
+pub(crate) fn assigned_pairs(
+    assignment: &ast::Assignment,
+) -> Result<Vec<(&ast::ObjectName, Cow<'_, ast::Expr>)>, Error> {
+    let names = match &assignment.target {
+        ast::AssignmentTarget::ColumnName(name) => return Ok(vec![(name, Cow::Borrowed(&assignment.value))]),
+        ast::AssignmentTarget::Tuple(names) => names,
+    };
+    match (unnested(&assignment.value), &assignment.value) {
+        (ast::Expr::Tuple(values), _) if values.len() == names.len() => {
+            Ok(names.iter().zip(values.iter().map(Cow::Borrowed)).collect())
+        }
+        (ast::Expr::Tuple(_), _) => Err(wrong_width()),
+        (ast::Expr::Subquery(query), _) => (0..names.len())
+            .map(|place| Ok((&names[place], Cow::Owned(column_of(query, place, names.len())?))))
+            .collect(),
+        (ast::Expr::Function(row), _) if row.name.to_string().eq_ignore_ascii_case("row") => match &row.args {
+            ast::FunctionArguments::List(list) if list.args.len() == names.len() => {
+                let values = list.args.iter().map(|argument| match argument {
+                    ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(value)) => Ok(Cow::Borrowed(value)),
+                    _ => Err(Error::syntax(format!("syntax error at or near \"{argument}\""))),
+                });
+                names.iter().zip(values).map(|(name, value)| Ok((name, value?))).collect()
+            }
+            _ => Err(wrong_width()),
+        },
+        _ => Err(Error::unsupported(
+            "a source for a multiple-column UPDATE item that is neither a sub-SELECT nor a ROW() expression",
+            "",
+        )),
+    }
+}
+
+fn wrong_width() -> Error {
+    Error::syntax("number of columns does not match number of values")
+}
+
+/// One column of a query that has `width` of them, as a subquery that gives one value.
+fn column_of(query: &ast::Query, place: usize, width: usize) -> Result<ast::Expr, Error> {
+    match width_of(&query.body) {
+        Some(given) if given != width => return Err(wrong_width()),
+        Some(_) => {}
+        None => return Err(Error::unsupported("a multiple-column assignment from SELECT *", "Name the columns.")),
+    }
+    let names: Vec<String> = (0..width).map(|n| format!("c{n}")).collect();
+    // Each copy reads all columns, so that all get the same plan and choose the same row among ties.
+    let reads_all = String::from_iter(names.iter().map(|name| format!("WHEN {name} IS NULL THEN c{place} ")));
+    let value = format!("CASE {reads_all} ELSE c{place} END");
+    let text = format!("(SELECT {value} FROM (SELECT 1) AS source ({}))", names.join(", "));
+    let mut made = parse_expression(&text)?;
+    if let ast::Expr::Subquery(outer) = &mut made
+        && let SetExpr::Select(select) = &mut *outer.body
+        && let Some(ast::TableFactor::Derived { subquery, .. }) = select.from.first_mut().map(|from| &mut from.relation)
+    {
+        **subquery = query.deep_copy();
+        return Ok(made);
+    }
+    Err(Error::internal("a subquery was read as something else"))
+}
+
+/// How many columns a query gives; `None` if that cannot be told from its text alone.
+fn width_of(query: &SetExpr) -> Option<usize> {
+    match query {
+        SetExpr::Select(select) => {
+            let plain = |item: &ast::SelectItem| {
+                matches!(item, ast::SelectItem::UnnamedExpr(_) | ast::SelectItem::ExprWithAlias { .. })
+            };
+            select.projection.iter().all(plain).then_some(select.projection.len())
+        }
+        SetExpr::Query(query) => width_of(&query.body),
+        SetExpr::SetOperation { left, .. } => width_of(left),
+        SetExpr::Values(values) => values.rows.first().map(|row| row.content.len()),
+        _ => None,
+    }
+}

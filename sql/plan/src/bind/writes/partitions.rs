@@ -1,0 +1,155 @@
+//! Binds partition keys, and the leaves of a partitioned table that is written.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use sqlparser::ast;
+
+use super::upsert::refuse_deferrable;
+use crate::bind::binder::Binder;
+use crate::bind::name_scope::Clause;
+use crate::catalog::{Catalog, Partitioning, Table};
+use crate::corrections::{Correction, Semantics};
+use crate::error::Error;
+use crate::logical::conditions::same;
+use crate::logical::expression::Expr;
+use crate::logical::partitions::{BoundKey, Child, LeafTarget, Node, PartitionConstraint, PartitionTree, Routing};
+use crate::logical::statement::BoundUpsert;
+use crate::logical::target::{BoundIndex, Target};
+use crate::parse::ddl::Indexed;
+
+/// The table that `factor` names: after ONLY, a partitioned table has no partitions and so no rows.
+pub(crate) fn as_named(table: Arc<Table>, factor: &ast::TableFactor) -> Arc<Table> {
+    let is_only =
+        matches!(factor, ast::TableFactor::Table { inheritance: Some(ast::TableInheritance::Only { .. }), .. });
+    let Some(partitioning) = table.partitioning.as_deref().filter(|_| is_only) else { return table };
+    let partitioning = Some(Arc::new(Partitioning { partitions: Vec::new(), ..partitioning.clone() }));
+    Arc::new(Table { partitioning, ..Table::clone(&table) })
+}
+
+impl Binder<'_> {
+    fn bound_key(&self, table: &Arc<Table>, rows: &Table) -> Result<BoundKey, Error> {
+        let partitioning =
+            table.partitioning.clone().ok_or_else(|| Error::internal("a parent has no partition key"))?;
+        let parts = partitioning.keys.iter().map(|key| match &key.source {
+            Indexed::Column(id) => rows.find_column(&table.column_by_id(*id).name).map(Expr::Column),
+            // Rows stay in their partitions, so a key keeps the meaning with which they were routed.
+            Indexed::Expression(text) => Semantics::before(Correction::SubstrPositions)
+                .apply(|| Ok(self.over(rows, Clause::Index).stored(text)?.expr)),
+        });
+        Ok(BoundKey { table: table.clone(), parts: parts.collect::<Result<_, _>>()?, partitioning })
+    }
+
+    /// The tree below a partitioned table of `catalog`, which may be a historical one.
+    pub(crate) fn partition_tree(&self, catalog: &Catalog, root: &Arc<Table>) -> Result<PartitionTree, Error> {
+        let mut tree = PartitionTree::default();
+        self.add_node(catalog, root, root, &mut tree).map(|_| tree)
+    }
+
+    fn add_node(
+        &self,
+        catalog: &Catalog,
+        root: &Table,
+        table: &Arc<Table>,
+        tree: &mut PartitionTree,
+    ) -> Result<usize, Error> {
+        let index = tree.nodes.len();
+        tree.nodes.push(Node { key: self.bound_key(table, root)?, children: Vec::new() });
+        for partition in table.partitions() {
+            let missing = || Error::corrupted(format!("a partition of table \"{}\" is not in the catalog", table.name));
+            let child = catalog.table_by_id(partition.table).ok_or_else(missing)?;
+            let child = if child.is_partitioned() {
+                Child::Node(self.add_node(catalog, root, child, tree)?)
+            } else {
+                tree.leaves.push(child.clone());
+                Child::Leaf(tree.leaves.len() - 1)
+            };
+            tree.nodes[index].children.push(child);
+        }
+        Ok(index)
+    }
+
+    /// The partition constraint of a table, over its whole rows.
+    pub fn partition_constraint(&self, table: &Table) -> Result<PartitionConstraint, Error> {
+        let (mut levels, mut child) = (Vec::new(), table.id);
+        for parent in self.catalog.ancestors_of(table) {
+            levels.push((self.bound_key(parent, table)?, std::mem::replace(&mut child, parent.id)));
+        }
+        Ok(PartitionConstraint { levels })
+    }
+
+    /// As [`Binder::target`], for a statement whose rows are routed if the table is partitioned.
+    pub(crate) fn routed_target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
+        if !table.is_partitioned() {
+            return self.target(table);
+        }
+        let (assigned, tree) = (self.assigned_columns.take(), self.partition_tree(self.catalog, &table)?);
+        let mut leaves = Vec::with_capacity(tree.leaves.len());
+        for leaf in &tree.leaves {
+            let positions = leaf.positions_of(&table)?;
+            self.assigned_columns.replace(assigned.iter().map(|column| positions[*column]).collect());
+            leaves.push(LeafTarget {
+                target: self.target(leaf.clone())?,
+                positions: Some(positions).filter(|it| !it.is_sorted()),
+            });
+        }
+        self.assigned_columns.replace(assigned);
+        let target = Arc::into_inner(self.target(table)?).ok_or_else(|| Error::internal("a new target is shared"))?;
+        Ok(Arc::new(Target { routing: Some(Arc::new(Routing { tree, leaves })), ..target }))
+    }
+
+    /// ON CONFLICT for each leaf of `target`. Only the arbiters differ; expressions stay over the rows of `target`.
+    pub(crate) fn leaf_upserts(
+        &self,
+        target: &Target,
+        upsert: &BoundUpsert,
+        is_for_any: bool,
+    ) -> Result<Vec<BoundUpsert>, Error> {
+        let of_leaf = |leaf: &LeafTarget| {
+            let table = &leaf.target.table;
+            let is_arbiter = |index: u32| {
+                let tables = std::iter::once(table).chain(self.catalog.ancestors_of(table));
+                let mut below = tables.take_while(|table| table.id != target.table.id);
+                let source = below.try_fold(index, |index, table| table.inherited_from(index));
+                is_for_any || upsert.arbiters.iter().any(|arbiter| Some(arbiter.index.id) == source)
+            };
+            let indexes = table.visible_indexes().filter(|it| it.unique && !it.building && is_arbiter(it.id));
+            let arbiters: Vec<BoundIndex> = indexes.map(|it| self.bound_index(table, &it)).collect::<Result<_, _>>()?;
+            refuse_deferrable(&arbiters)?;
+            Ok(BoundUpsert { arbiters, ..upsert.clone() })
+        };
+        target.routing.iter().flat_map(|routing| &routing.leaves).map(of_leaf).collect()
+    }
+
+    /// Whether the statement reads a table that shares rows with `table`.
+    pub(crate) fn reads_rows_of(&self, table: &Table) -> bool {
+        self.reads(table)
+            || self.catalog.ancestors_of(table).chain(self.catalog.descendants_of(table)).any(|it| self.reads(it))
+    }
+
+    /// Adds the partitions that the plan relies on to its tables: those that it `scans`, and all of a table that it
+    /// `may_write`.
+    pub(crate) fn use_partitions(&mut self, scans: &HashSet<u32>, may_write: &dyn Fn(&Table) -> bool) {
+        if !self.tables.iter().any(|table| table.is_partitioned()) {
+            return;
+        }
+        let mut known = HashSet::<u32>::from_iter(self.tables.iter().map(|table| table.id));
+        for named in self.tables.clone() {
+            let is_repeated = self.repeated_tables.contains(&named.id);
+            let takes_all = may_write(&named);
+            for partition in self.catalog.descendants_of(&named) {
+                if takes_all || partition.is_partitioned() || scans.contains(&partition.id) {
+                    let is_new = known.insert(partition.id);
+                    self.tables.extend(is_new.then(|| partition.clone()));
+                    self.repeated_tables.extend((is_repeated || !is_new).then_some(partition.id));
+                }
+            }
+        }
+    }
+
+    /// Whether two stored conditions mean the same over the rows of `table`.
+    pub fn is_same_condition(&self, table: &Table, texts: [&str; 2]) -> bool {
+        let bound = texts.map(|text| self.over(table, Clause::Check).stored_condition(text));
+        texts[0] == texts[1] || matches!(&bound, [Ok(first), Ok(second)] if same(first, second))
+    }
+}

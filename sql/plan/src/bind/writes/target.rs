@@ -1,0 +1,90 @@
+//! Binds the indexes, checks and generated columns of a table that is written.
+
+use std::sync::Arc;
+
+use crate::bind::binder::Binder;
+use crate::bind::name_scope::Clause;
+use crate::cast::CastContext;
+use crate::catalog::{Index, Table};
+use crate::error::Error;
+use crate::logical::corrections::routines::routine_correction;
+use crate::logical::expression::Expr;
+use crate::logical::target::{BoundIndex, Target, Twins, codec};
+use crate::parse::ddl::Indexed;
+use crate::row::RowCodec;
+use crate::types::Type;
+
+impl<'a> Binder<'a> {
+    /// Binds with the index's own semantics, because binding evaluates casts of constants.
+    pub fn bound_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
+        index.semantics.apply(|| self.bind_index(table, index))
+    }
+
+    pub(crate) fn bind_index(&self, table: &Table, index: &Index) -> Result<BoundIndex, Error> {
+        let keys = index.keys.iter().map(|part| match &part.indexed {
+            Indexed::Column(id) => Ok(Expr::Column(table.position(*id))),
+            Indexed::Expression(text) => {
+                let mut binder = self.over(table, Clause::Index);
+                let key = binder.stored(text)?;
+                // A literal such as `1e300` was a double at feature level 2, and the index keeps that key type.
+                match (&key.ty, &part.ty) {
+                    (Type::Numeric(_), Type::Float8) => binder.coerce(key, &part.ty, CastContext::Implicit),
+                    _ => Ok(key.expr),
+                }
+            }
+        });
+        let keys = keys.collect::<Result<Vec<_>, Error>>()?;
+        let predicate =
+            index.predicate.as_ref().map(|text| self.over(table, Clause::Index).stored_condition(text)).transpose()?;
+        let correction =
+            keys.iter().chain(&predicate).find_map(|expr| routine_correction(self.catalog, index.semantics, expr));
+        Ok(BoundIndex {
+            index: index.clone(),
+            keys,
+            predicate,
+            routine_correction: correction,
+            included: (!index.include.is_empty())
+                .then(|| RowCodec::new(index.include.iter().map(|id| table.layout[*id].clone()))),
+        })
+    }
+
+    pub fn target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
+        let triggers = self.bound_triggers(&table)?;
+        let indexes = table.indexes.iter().map(|index| self.bound_index(&table, index)).collect::<Result<_, _>>()?;
+        let checks =
+            table.checks.iter().map(|check| self.over(&table, Clause::Check).stored_condition(&check.expression));
+        let mut generated = Vec::new();
+        for (position, column) in table.columns.iter().enumerate() {
+            if let Some(text) = column.generation() {
+                generated.push((position, self.over(&table, Clause::Generation).stored_value(text, column)?));
+            }
+        }
+        let twins = table.successor.as_ref().map(|successor| {
+            let mut new = successor.table(&table);
+            new.checks.retain(|check| check.valid);
+            new.triggers.clear();
+            let value =
+                self.over(&table, Clause::Generation).stored_value(&successor.using, &new.columns[successor.column])?;
+            self.target(Arc::new(new)).map(|target| Twins {
+                target,
+                column: successor.column,
+                value,
+                semantics: successor.semantics,
+            })
+        });
+        let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
+        Ok(Arc::new(Target {
+            must_await: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::must_await),
+            twins: twins.transpose()?,
+            codec: codec(&table),
+            indexes,
+            checks,
+            domain_checks,
+            generated,
+            triggers,
+            partition_constraint: self.partition_constraint(&table)?,
+            routing: None,
+            table,
+        }))
+    }
+}

@@ -1,0 +1,28 @@
+//! The binder's output: expressions, queries and statements whose names and types are resolved.
+//!
+//! These types say what a statement means, and not how to run it: they have no access path, join method or cost.
+//! Expressions and queries contain each other, so they are one layer. Physical plans use the same expressions.
+
+pub mod conditions;
+pub mod cte;
+pub mod domains;
+pub mod expression;
+pub mod init_plan;
+pub mod inverted;
+pub mod partitions;
+pub mod query;
+pub mod relational;
+pub mod routine_call;
+pub mod series;
+pub mod statement;
+pub mod target;
+
+pub(crate) mod barrier;
+pub(crate) mod corrections;
+pub(crate) mod implication;
+pub(crate) mod limits;
+pub(crate) mod volatile;
+
+mod feature_level;
+mod outer;
+mod row_order;

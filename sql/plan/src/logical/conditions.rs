@@ -1,0 +1,139 @@
+//! Splits conditions into conjuncts, and recognizes those that compare a key with values.
+//!
+//! A value may stand for a key only if it is encoded as the key's own values are: both have the same type, or both are
+//! integers, or both text.
+
+use super::expression::{Comparison, Expr, Scope};
+use crate::error::Error;
+use crate::functions::BinaryOp;
+use crate::types::{Extended, Type};
+use crate::value::Value;
+
+/// Values for one column of the primary key.
+#[derive(Clone, Debug)]
+pub enum KeyValues {
+    /// `column = value`
+    One(Expr),
+    /// `column IN (values)`
+    List(Vec<Expr>),
+    /// `column = ANY (array)`
+    Array(Expr),
+}
+
+impl KeyValues {
+    pub(crate) fn expressions(&self) -> &[Expr] {
+        match self {
+            KeyValues::One(value) | KeyValues::Array(value) => std::slice::from_ref(value),
+            KeyValues::List(values) => values,
+        }
+    }
+
+    /// The values but NULL, which is equal to nothing.
+    pub fn eval(&self, scope: &Scope<'_>) -> Result<Vec<Value>, Error> {
+        let mut values =
+            self.expressions().iter().map(|value| value.eval(scope, &[])).collect::<Result<Vec<_>, _>>()?;
+        if let (KeyValues::Array(_), [Value::Array(array)]) = (self, &values[..]) {
+            values = array.values().to_vec();
+        }
+        values.retain(|value| !value.is_null());
+        Ok(values)
+    }
+}
+
+/// The parts of an AND, to any depth.
+pub fn conjuncts(filter: Option<Expr>) -> Vec<Expr> {
+    let mut parts = Vec::new();
+    let mut pending: Vec<Expr> = filter.into_iter().collect();
+    while let Some(expr) = pending.pop() {
+        match expr {
+            Expr::And(operands) => pending.extend(operands.into_iter().rev()),
+            other => parts.push(other),
+        }
+    }
+    parts
+}
+
+/// Whether a value of type `other` is encoded in a key as the column's values are.
+pub fn alike(column: &Type, other: &Type) -> bool {
+    let text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Name);
+    column.same_base(other) || (column.is_integer() && other.is_integer()) || (text(column) && text(other))
+}
+
+/// Whether comparing `operand` with a value of type `other` is a comparison of `key`, whose type is `ty`, in key order.
+fn compares_key(operand: &Expr, key: &Expr, ty: &Type, other: &Type) -> bool {
+    match operand {
+        // A `cidr` is compared as an `inet`, which has the same key encoding.
+        Expr::Cast(cast) if *ty == Extended::Cidr.ty() && cast.0.to == Extended::Inet.ty() => same(&cast.1, key),
+        _ => same(operand, key) && alike(ty, other),
+    }
+}
+
+/// Whether a value is the same for all rows of a statement.
+pub(crate) fn is_fixed(value: &Expr) -> bool {
+    !value.uses_columns() && !value.is_volatile() && !value.must_await()
+}
+
+/// The comparison `column op value` in `part`, whichever side the column is on.
+pub(crate) fn bound(part: &Expr, key: &Expr, ty: &Type) -> Option<(BinaryOp, Expr)> {
+    let Expr::Binary(binary) = part else { return None };
+    let (function, left, right) = &**binary;
+    if compares_key(left, key, ty, &function.right) && is_fixed(right) {
+        return function.op.is_comparison().then(|| (function.op, right.clone()));
+    }
+    if compares_key(right, key, ty, &function.left) && is_fixed(left) {
+        return Some((function.op.commuted()?, left.clone()));
+    }
+    None
+}
+
+pub(crate) fn equal_to(part: &Expr, key: &Expr, ty: &Type) -> Option<Expr> {
+    match bound(part, key, ty)? {
+        (BinaryOp::Equal, value) => Some(value),
+        _ => None,
+    }
+}
+
+/// `column IN (values)` or `column = ANY (array)`.
+pub(crate) fn one_of(part: &Expr, key: &Expr, ty: &Type) -> Option<KeyValues> {
+    match part {
+        Expr::In { operand, list, negated: false } if same(operand, key) => {
+            let usable = |comparison: &Comparison| {
+                comparison.cast.is_none()
+                    && is_fixed(&comparison.value)
+                    && alike(ty, &comparison.op.right)
+                    && comparison.op.op == BinaryOp::Equal
+            };
+            list.iter()
+                .all(usable)
+                .then(|| KeyValues::List(list.iter().map(|comparison| comparison.value.clone()).collect()))
+        }
+        Expr::Quantified(any) if !any.all && !any.negated && any.op.op == BinaryOp::Equal => {
+            let usable = compares_key(&any.operand, key, ty, &any.op.right) && is_fixed(&any.array);
+            usable.then(|| KeyValues::Array(any.array.clone()))
+        }
+        _ => None,
+    }
+}
+
+/// AND of what is left.
+pub(crate) fn conjunction(mut parts: Vec<Expr>) -> Option<Expr> {
+    match parts.len() {
+        0 => None,
+        1 => parts.pop(),
+        _ => Some(Expr::And(parts)),
+    }
+}
+
+/// Whether two expressions are the same, to the last constant.
+pub(crate) fn same(a: &Expr, b: &Expr) -> bool {
+    // Only used while planning; the debug form names everything that matters.
+    match (a, b) {
+        (Expr::Column(a), Expr::Column(b)) => a == b,
+        _ => std::mem::discriminant(a) == std::mem::discriminant(b) && format!("{a:?}") == format!("{b:?}"),
+    }
+}
+
+/// NULL, typed by whoever takes it.
+pub(crate) fn null() -> Expr {
+    Expr::Constant(Value::Null)
+}

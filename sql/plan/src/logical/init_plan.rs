@@ -1,0 +1,85 @@
+//! The values that a statement computes before its first row, or once when they are first needed.
+//!
+//! The list of them keeps its shape through the optimizer, because expressions name a value by its position. The types
+//! are therefore generic over the query `Q` and the statement `S` of a stage.
+
+use super::expression::Expr;
+use super::query::BoundQuery;
+use super::routine_call::Calls as _;
+use super::statement::BoundStatement;
+use crate::types::Type;
+
+/// A value that fills the slot of its position.
+#[derive(Clone, Debug)]
+pub enum InitPlan<Q, S> {
+    /// A subquery with one column and at most one row.
+    Scalar(Box<Q>),
+    /// A subquery with one column; the slot gets an array.
+    List(Box<Q>, Type),
+    /// A `List` that has become a semi join, or the slot of a named relation, whose rows the executor supplies.
+    Unused,
+    /// Whether a subquery has any row.
+    Exists(Box<Q>),
+    /// A data-modifying CTE; the slot gets the rows of its RETURNING.
+    Part(Box<StatementPart<S>>),
+    /// Another one, which calls user-defined routines or has side effects.
+    Calling(Box<TimedInitPlan<Q, S>>),
+    /// `txid_current()`.
+    TxidCurrent,
+    /// `txid_status(expr)`.
+    TxidStatus(Expr),
+}
+
+/// An [`InitPlan`] as the binder makes it.
+pub type BoundPrerequisite = InitPlan<BoundQuery, BoundStatement>;
+
+/// An [`InitPlan`] that calls routines or has side effects.
+#[derive(Clone, Debug)]
+pub struct TimedInitPlan<Q, S> {
+    pub prerequisite: InitPlan<Q, S>,
+    pub timing: Timing,
+}
+
+/// A part of a statement that runs exactly once and to completion.
+#[derive(Clone, Debug)]
+pub struct StatementPart<S> {
+    /// INSERT, UPDATE or DELETE; or the query of a COPY or CREATE TABLE AS that has other parts.
+    pub body: S,
+    /// Whether anything reads its rows. If not, it runs after the main statement, as in PostgreSQL.
+    pub is_read: bool,
+    /// The materialized CTEs up to it that may lock rows. They would skip changed rows, so they are completed before it
+    /// and before the main statement.
+    pub locking_ctes: Vec<usize>,
+}
+
+/// When a [`TimedInitPlan`] runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    /// When a [`Callee::Subquery`](super::routine_call::Callee::Subquery) needs it.
+    Lazy,
+    /// Before the first row. It writes nothing, and its error counts only if its value is read.
+    Speculative,
+    /// Before the first row. It may write, so any error fails the statement.
+    Required,
+}
+
+impl BoundPrerequisite {
+    pub(crate) fn timed(self, timing: Timing) -> BoundPrerequisite {
+        BoundPrerequisite::Calling(Box::new(TimedInitPlan { prerequisite: self, timing }))
+    }
+
+    /// Its query, if it has one.
+    pub(crate) fn query(&self) -> Option<&BoundQuery> {
+        match self {
+            BoundPrerequisite::Scalar(plan) | BoundPrerequisite::List(plan, _) | BoundPrerequisite::Exists(plan) => {
+                Some(plan)
+            }
+            BoundPrerequisite::Calling(calling) => calling.prerequisite.query(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_lazy(&self) -> bool {
+        matches!(self, BoundPrerequisite::Calling(calling) if calling.timing == Timing::Lazy)
+    }
+}

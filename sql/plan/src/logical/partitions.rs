@@ -1,0 +1,150 @@
+//! Partitioned tables in plans: the tree of partitions, the routing of rows, and the constraint of one partition.
+//!
+//! The binder treats a partitioned table like any other, so privileges and policies are its own, and expressions are
+//! over its columns. The optimizer replaces each scan of it by scans of its leaves ([`pruning`]).
+
+pub(crate) mod pruning;
+
+use std::sync::Arc;
+
+use super::expression::{Expr, Scope};
+use super::target::Target;
+use crate::catalog::{Partitioning, Table, show_values};
+use crate::error::{Error, SqlState};
+use crate::value::{Row, Value};
+
+/// A partitioned table with its key bound over the whole rows of some table of the same tree.
+#[derive(Debug)]
+pub(crate) struct BoundKey {
+    pub(crate) table: Arc<Table>,
+    pub(crate) partitioning: Arc<Partitioning>,
+    pub(crate) parts: Vec<Expr>,
+}
+
+impl BoundKey {
+    fn values(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Row, Error> {
+        self.parts.iter().map(|part| part.eval(scope, row)).collect()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) key: BoundKey,
+    /// One for each partition.
+    pub(crate) children: Vec<Child>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Child {
+    /// By its index in [`PartitionTree::leaves`].
+    Leaf(usize),
+    /// By its index in [`PartitionTree::nodes`].
+    Node(usize),
+}
+
+/// All levels of partitions below one table. Keys are bound over that table's whole rows.
+#[derive(Debug, Default)]
+pub struct PartitionTree {
+    /// The first is the table itself.
+    pub(crate) nodes: Vec<Node>,
+    /// The partitions that store rows, in the order of their bounds.
+    pub leaves: Vec<Arc<Table>>,
+}
+
+impl PartitionTree {
+    /// The index of the leaf for a whole row.
+    ///
+    /// # Errors
+    /// 23514 if there is none.
+    pub fn route(&self, scope: &Scope<'_>, row: &[Value]) -> Result<usize, Error> {
+        let mut node = &self.nodes[0];
+        loop {
+            let values = node.key.values(scope, row)?;
+            match node.key.partitioning.find(&values)?.map(|ordinal| &node.children[ordinal]) {
+                Some(Child::Leaf(leaf)) => return Ok(*leaf),
+                Some(Child::Node(next)) => node = &self.nodes[*next],
+                None => return Err(no_partition(&node.key, &values)),
+            }
+        }
+    }
+}
+
+fn no_partition(BoundKey { table, partitioning, .. }: &BoundKey, values: &[Value]) -> Error {
+    let names = Vec::from_iter(partitioning.keys.iter().map(|key| key.text(table, &str::to_owned))).join(", ");
+    Error::new(SqlState::CHECK_VIOLATION, format!("no partition of relation \"{}\" found for row", table.name))
+        .with_detail(format!("Partition key of the failing row contains ({names}) = ({}).", show_values(values)))
+        .with_table(&*table.schema.name, &table.name)
+}
+
+/// The condition for the rows of a partition: each ancestor must route them towards it. Empty for other tables.
+#[derive(Debug, Default)]
+pub struct PartitionConstraint {
+    /// Each ancestor with the id of its partition on the way down.
+    pub(crate) levels: Vec<(BoundKey, u32)>,
+}
+
+impl PartitionConstraint {
+    /// Whether a whole row belongs in the partition.
+    pub fn holds(&self, scope: &Scope<'_>, row: &[Value]) -> Result<bool, Error> {
+        for (key, child) in self.levels.iter().rev() {
+            let found = key.partitioning.find(&key.values(scope, row)?)?;
+            if found.map(|ordinal| key.partitioning.partitions[ordinal].table) != Some(*child) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Target {
+    /// 23514 if the table is a partition that a whole row does not belong in.
+    #[inline]
+    pub fn check_partition(&self, scope: &Scope<'_>, row: &[Value]) -> Result<(), Error> {
+        if self.partition_constraint.levels.is_empty() || self.partition_constraint.holds(scope, row)? {
+            return Ok(());
+        }
+        let message = format!("new row for relation \"{}\" violates partition constraint", self.table.name);
+        Err(Error::new(SqlState::CHECK_VIOLATION, message)
+            .with_detail(format!("Failing row contains ({}).", show_values(row)))
+            .with_table(&*self.table.schema.name, &self.table.name))
+    }
+
+    /// Whether its changes go through triggers or partitions, which must be prepared before the first row.
+    pub fn needs_preparation(&self) -> bool {
+        self.triggers.is_some() || self.routing.is_some()
+    }
+}
+
+/// The leaves of a partitioned table that a statement writes.
+#[derive(Debug)]
+pub struct Routing {
+    pub tree: PartitionTree,
+    /// One for each leaf of the tree.
+    pub leaves: Vec<LeafTarget>,
+}
+
+/// A leaf that is written through its ancestor.
+#[derive(Debug)]
+pub struct LeafTarget {
+    pub target: Arc<Target>,
+    /// The position in the leaf of each column of the ancestor; `None` if the order is the same.
+    pub(crate) positions: Option<Vec<usize>>,
+}
+
+impl LeafTarget {
+    /// Reorders a whole row of the ancestor for the leaf.
+    pub fn to_leaf(&self, row: Row) -> Row {
+        let Some(positions) = &self.positions else { return row };
+        let mut reordered = vec![Value::Null; row.len()];
+        positions.iter().zip(row).for_each(|(position, value)| reordered[*position] = value);
+        reordered
+    }
+
+    /// Reorders a whole row of the leaf for the ancestor.
+    pub fn to_ancestor(&self, row: &[Value]) -> Row {
+        match &self.positions {
+            Some(positions) => positions.iter().map(|position| row[*position].clone()).collect(),
+            None => row.to_vec(),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Bound statements. A *whole row* has all columns of its table, in the table's order.
+
+use std::sync::Arc;
+
+use super::expression::Expr;
+use super::query::BoundQuery;
+use super::routine_call::Calls as _;
+use super::target::{BoundIndex, Target};
+use crate::answer::Column;
+use crate::error::Error;
+use crate::format::copy::CopyOptions;
+use crate::parse::Statement;
+
+/// A statement whose names and types are resolved.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "there is one for each statement, and most are queries")]
+pub enum BoundStatement {
+    Select(BoundQuery),
+    Insert(Box<BoundInsert>),
+    /// UPDATE or DELETE.
+    Change(Box<BoundChange>),
+    Merge(Box<BoundMerge>),
+    /// COPY FROM STDIN.
+    CopyIn(Box<CopyInPlan>),
+    /// COPY TO STDOUT.
+    CopyOut(Box<BoundQuery>, CopyOptions),
+    /// A statement that the session or the catalog runs.
+    Utility(Arc<Statement>),
+}
+
+/// INSERT.
+#[derive(Clone, Debug)]
+pub struct BoundInsert {
+    pub target: Arc<Target>,
+    pub source: BoundInsertSource,
+    /// Whether the source reads the table that gets its rows.
+    pub reads_itself: bool,
+    pub upsert: Option<BoundUpsert>,
+    /// The same for each leaf, if the table is partitioned.
+    pub leaf_upserts: Vec<BoundUpsert>,
+    /// The conditions for each new row, whether it is inserted or updated.
+    pub checks: Vec<BoundCheck>,
+    pub returning: Option<Returning>,
+}
+
+/// The rows to insert.
+#[derive(Clone, Debug)]
+pub enum BoundInsertSource {
+    /// VALUES or DEFAULT VALUES.
+    Rows(InsertRows),
+    /// A query, and the whole row as expressions over its output.
+    Query(Box<BoundQuery>, Vec<Expr>),
+}
+
+/// ON CONFLICT.
+#[derive(Clone, Debug)]
+pub struct BoundUpsert {
+    pub arbiters: Vec<BoundIndex>,
+    /// DO UPDATE: the whole new row, over the old one followed by `excluded`.
+    pub new_row: Option<Vec<Expr>>,
+    /// Its WHERE, over the same.
+    pub filter: Option<Expr>,
+}
+
+/// UPDATE or DELETE.
+#[derive(Clone, Debug)]
+pub struct BoundChange {
+    pub target: Arc<Target>,
+    pub rows: ChangedRows,
+    /// UPDATE: the whole new row over the old one. `None` for DELETE.
+    pub new_row: Option<Vec<Expr>>,
+    pub checks: Vec<BoundCheck>,
+    pub returning: Option<Returning>,
+}
+
+/// The rows that UPDATE or DELETE changes.
+#[derive(Clone, Debug)]
+pub enum ChangedRows {
+    /// Those that pass these conditions over whole rows.
+    Filtered(Vec<Expr>),
+    /// Those that a query finds. Its columns are the whole old row, for UPDATE the whole new one, the other columns of
+    /// RETURNING, and last the row's key if [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
+    Found(Box<BoundQuery>),
+}
+
+/// MERGE.
+#[derive(Clone, Debug)]
+pub struct BoundMerge {
+    pub target: Arc<Target>,
+    /// Its columns are the whole old row, the whole new row, the index of the WHEN clause that applies or NULL, and
+    /// last the old row's key if [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
+    pub rows: BoundQuery,
+    /// By WHEN clause.
+    pub actions: Vec<RowAction>,
+    pub checks: Vec<BoundCheck>,
+}
+
+/// A condition of a policy or a view that new rows must meet.
+#[derive(Clone, Debug)]
+pub struct BoundCheck {
+    /// Over the whole row. NULL counts as false.
+    pub condition: Expr,
+    pub error: Error,
+    /// Whether the error's detail may show the row.
+    pub shows_row: bool,
+    pub stage: CheckStage,
+}
+
+impl BoundStatement {
+    /// The columns of a query or of RETURNING.
+    pub(crate) fn columns(&self) -> Option<Arc<[Column]>> {
+        let returning = match self {
+            BoundStatement::Select(query) => return Some(query.columns.clone()),
+            BoundStatement::Insert(insert) => insert.returning.as_ref(),
+            BoundStatement::Change(change) => change.returning.as_ref(),
+            _ => None,
+        };
+        returning.map(|returning| returning.columns.clone())
+    }
+}
+
+/// The kind of a WHEN clause's action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowAction {
+    /// INSERT.
+    Insert,
+    /// UPDATE.
+    Update,
+    /// DELETE.
+    Delete,
+    /// DO NOTHING.
+    Nothing,
+}
+
+/// The rows of `INSERT … VALUES`. The defaults of omitted columns are held once, not once for each row.
+#[derive(Clone, Debug)]
+pub struct InsertRows {
+    /// One entry for each column of the table.
+    pub(crate) columns: Vec<ColumnSource>,
+    /// The given values, row after row, `width` in each.
+    pub(crate) values: Vec<Expr>,
+    pub(crate) width: usize,
+    pub(crate) count: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum ColumnSource {
+    /// The value at this ordinal of the row.
+    Given(usize),
+    Default(Expr),
+}
+
+impl InsertRows {
+    /// The one row of DEFAULT VALUES.
+    pub(crate) fn of_defaults(defaults: Vec<Expr>) -> InsertRows {
+        let columns = defaults.into_iter().map(ColumnSource::Default).collect();
+        InsertRows { columns, values: Vec::new(), width: 0, count: 1 }
+    }
+
+    /// The number of rows.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// All given values and defaults.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.row(0).chain(&self.values[self.width..])
+    }
+
+    /// The expressions of one whole row, in the table's column order.
+    pub fn row(&self, row: usize) -> impl Iterator<Item = &Expr> {
+        self.columns.iter().map(move |column| match column {
+            ColumnSource::Given(ordinal) => &self.values[row * self.width + ordinal],
+            ColumnSource::Default(default) => default,
+        })
+    }
+}
+
+/// The rows that a [`BoundCheck`] is for, and when it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckStage {
+    /// A policy for inserted rows: after BEFORE triggers, and before the table's constraints.
+    BeforeInsert,
+    /// The same for updated rows.
+    BeforeUpdate,
+    /// The check option of a view: for all new rows, after the constraints.
+    AfterWrite,
+}
+
+/// RETURNING.
+#[derive(Clone, Debug)]
+pub struct Returning {
+    /// Over the whole row, in the table's order.
+    pub output: Vec<Expr>,
+    /// The columns of the result.
+    pub columns: Arc<[Column]>,
+}
+
+/// COPY FROM STDIN.
+#[derive(Clone, Debug)]
+pub struct CopyInPlan {
+    /// Into this table.
+    pub target: Arc<Target>,
+    /// The columns that a line has, as positions in the table.
+    pub columns: Vec<usize>,
+    /// Values of all columns that a line does not have; NULL for the others.
+    pub defaults: Vec<Expr>,
+    /// How lines look.
+    pub options: CopyOptions,
+    /// WHERE, over a whole row.
+    pub filter: Option<Expr>,
+}

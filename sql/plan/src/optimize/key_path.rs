@@ -1,0 +1,82 @@
+//! Chooses the access path by the primary key. Conditions that the path enforces are taken out of the filter.
+
+use crate::catalog::{Distribution, Table};
+use crate::functions::BinaryOp;
+use crate::logical::conditions::{KeyValues, bound, equal_to, one_of};
+use crate::logical::expression::Expr;
+use crate::physical::access::{Path, RangePath};
+
+/// The way by the primary key to the rows for which all of `filter` holds; takes out of it what the way fulfils.
+/// `columns` are those that the rows hold.
+pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path {
+    let key = table.key_columns();
+    if key.is_empty() {
+        return Path::Range(RangePath::default());
+    }
+    let place = |column: usize| columns.iter().position(|used| *used == column).map(Expr::Column);
+    let mut taken = vec![false; filter.len()];
+
+    // Every key column by values: single rows.
+    let values: Vec<Option<(usize, KeyValues)>> = key
+        .iter()
+        .map(|column| {
+            let (place, ty) = (place(*column)?, &table.columns[*column].ty);
+            let single =
+                filter.iter().enumerate().find_map(|(n, part)| Some((n, KeyValues::One(equal_to(part, &place, ty)?))));
+            single.or_else(|| filter.iter().enumerate().find_map(|(n, part)| Some((n, one_of(part, &place, ty)?))))
+        })
+        .collect();
+    if values.iter().all(Option::is_some) {
+        let mut by_key = Vec::with_capacity(values.len());
+        for (n, value) in values.into_iter().flatten() {
+            taken[n] = true;
+            by_key.push(value);
+        }
+        keep_untaken(filter, &taken);
+        return Path::Keys(by_key);
+    }
+
+    let mut range = RangePath::default();
+    let mut next = None;
+    for (column, value) in key.iter().zip(values) {
+        match value {
+            Some((n, KeyValues::One(value))) => {
+                taken[n] = true;
+                range.prefix.push(value);
+            }
+            _ => {
+                next = Some(*column);
+                break;
+            }
+        }
+    }
+    if let Some(column) = next
+        && let Some(place) = place(column)
+    {
+        let ty = &table.columns[column].ty;
+        for (n, part) in filter.iter().enumerate() {
+            match bound(part, &place, ty) {
+                Some((BinaryOp::Greater, value)) if range.lower.is_none() => range.lower = Some((value, false)),
+                Some((BinaryOp::GreaterEqual, value)) if range.lower.is_none() => range.lower = Some((value, true)),
+                Some((BinaryOp::Less, value)) if range.upper.is_none() => range.upper = Some((value, false)),
+                Some((BinaryOp::LessEqual, value)) if range.upper.is_none() => range.upper = Some((value, true)),
+                _ => continue,
+            }
+            taken[n] = true;
+        }
+    }
+    if let Distribution::Hash(hash) = &table.distribution {
+        let value_of = |column: &usize| {
+            let (place, ty) = (place(*column)?, &table.columns[*column].ty);
+            filter.iter().find_map(|part| equal_to(part, &place, ty))
+        };
+        range.slot = hash.iter().map(value_of).collect();
+    }
+    keep_untaken(filter, &taken);
+    Path::Range(range)
+}
+
+fn keep_untaken(filter: &mut Vec<Expr>, taken: &[bool]) {
+    let mut taken = taken.iter();
+    filter.retain(|_| !taken.next().copied().unwrap_or(false));
+}

@@ -1,0 +1,534 @@
+//! The search for the cheapest physical plan of a logical operator.
+//!
+//! It works top-down. Each operator tells its input which columns it needs, how many rows it expects to read, and which
+//! order would help, so ORDER BY and LIMIT reach the index that can serve them.
+
+use super::access_paths::Order;
+use super::build::{HASH_BUILD, HASH_PROBE, Physical, ROUND_TRIP, ROW};
+use super::rel::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
+use super::rewrite::substitute_small;
+use super::{Optimizer, deeper, limit_goal};
+use crate::error::Error;
+use crate::logical::barrier::is_barrier;
+use crate::logical::conditions::conjunction;
+use crate::logical::expression::Expr;
+use crate::logical::limits::{admit_copy, check_limits, held_bytes};
+use crate::logical::query::SortKey;
+use crate::logical::relational::SetKind;
+use crate::physical::access::{Access, Path};
+use crate::physical::estimate::Estimate;
+use crate::physical::operator::{self, Operator};
+use crate::physical::select::{SelectPlan, Source};
+
+/// After this many operators have been planned, each further one is planned in only one way. Nested queries would
+/// otherwise take exponential time.
+const EFFORT_MAX: usize = 10_000;
+/// Guesses for which there are no statistics.
+const ITERATIONS: f64 = 10.0;
+const WORK_TABLE_ROWS: f64 = 10.0;
+const ELEMENTS: f64 = 10.0;
+const ROWS_PER_GROUP: f64 = 5.0;
+/// From this many groups on, grouping in the order of a key is faster than one hash table, and needs no memory.
+const MANY_GROUPS: f64 = 30_000.0;
+/// Reading in that order may cost this many times as much.
+const ORDERED_COST_MAX: f64 = 2.5;
+/// The most rows that one key value may have. Larger groups would spill, which costs more than the order saves.
+const CHUNK_ROWS_MAX: f64 = 50_000.0;
+
+/// A sort key over column ids.
+#[derive(Clone)]
+pub(super) struct OrderKey {
+    pub expr: Expr,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+/// The requirements of an operator on its input.
+#[derive(Clone)]
+pub(super) struct Need<'o> {
+    /// May include columns that the input does not have.
+    pub columns: Columns,
+    /// The input must return its rows in this order without sorting them. With a `goal`, a prefix of it is enough.
+    pub order: &'o [OrderKey],
+    /// The number of rows that are expected to be read, if not all.
+    pub goal: Option<f64>,
+    /// The expected number of runs, if the plan is correlated or in a recursive step.
+    pub loops: Option<f64>,
+}
+
+impl<'o> Need<'o> {
+    /// The same, with more columns.
+    pub(super) fn and(&self, columns: impl IntoIterator<Item = Id>) -> Need<'o> {
+        let mut need = self.clone();
+        need.columns.extend(columns);
+        need
+    }
+
+    /// All rows, in any order, with these columns.
+    pub(super) fn whole(&self, columns: Columns) -> Need<'static> {
+        Need { columns, order: &[], goal: None, loops: self.loops }
+    }
+
+    /// The runs of a plan that runs once for each of `rows` rows in each run of this one.
+    pub(super) fn loops_for(&self, rows: f64) -> Option<f64> {
+        Some((self.loops.unwrap_or(1.0) * rows).max(1.0))
+    }
+
+    fn is_served_by(&self, ordered: usize) -> bool {
+        ordered == self.order.len() || (ordered > 0 && self.goal.is_some())
+    }
+}
+
+type Planned = Result<Option<Physical>, Error>;
+
+impl Optimizer<'_, '_> {
+    pub(super) fn explores(&self) -> bool {
+        self.effort < EFFORT_MAX
+    }
+
+    pub(super) fn plan_unordered(&mut self, rel: &Rel, need: &Need<'_>) -> Result<Physical, Error> {
+        let need = Need { order: &[], ..need.clone() };
+        self.plan(rel, &need)?.ok_or_else(|| Error::internal("a query has no plan"))
+    }
+
+    /// The cheapest plan that meets `need`; `None` if none has its order.
+    pub(super) fn plan(&mut self, rel: &Rel, need: &Need<'_>) -> Planned {
+        self.effort += 1;
+        check_limits()?;
+        let before = held_bytes();
+        let planned = deeper(|| match self.materialized(rel, need)? {
+            Some(materialized) => Ok(Some(materialized)),
+            None => self.plan_operator(rel, need),
+        })?;
+        admit_copy(held_bytes().saturating_sub(before))?;
+        let planned = planned.map(|plan| Physical { ordered: plan.ordered.min(need.order.len()), ..plan });
+        Ok(planned.filter(|plan| need.is_served_by(plan.ordered)).map(|plan| self.prune(plan, &need.columns)))
+    }
+
+    /// The longest prefix of `order` that depends on none but `columns`.
+    pub(super) fn order_within<'o>(&self, order: &'o [OrderKey], columns: &Columns) -> &'o [OrderKey] {
+        &order[..order.iter().take_while(|key| self.uses([&key.expr]).is_subset(columns)).count()]
+    }
+
+    pub(super) fn plan_operator(&mut self, rel: &Rel, need: &Need<'_>) -> Planned {
+        let inner = need.and(self.uses(rel.expressions()));
+        match rel {
+            Rel::Scan { access, columns, policies } if policies.is_empty() => {
+                self.plan_table(access, columns, &[], need)
+            }
+            Rel::Scan { .. } => self.plan_filter(rel, rel, &[], need),
+            Rel::Join { .. } => self.plan_join(rel, need),
+            Rel::Filter { input, conditions } => self.plan_filter(rel, input, conditions, need),
+            Rel::Map { input, values } => self.plan_map(input, values, need),
+            Rel::Group { input, grouping } => self.plan_group(input, grouping, need),
+            Rel::With { ctes, input } => self.plan_with(ctes, input, need),
+            Rel::Sort { input, keys } => self.plan_sort(input, keys, need),
+            Rel::Limit { input, limit, offset, .. }
+                if !need.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
+            {
+                Ok(None)
+            }
+            Rel::Limit { input, limit, offset, ties } => {
+                let goal = limit_goal(limit.as_ref(), offset.as_ref(), need.goal);
+                let Some(input) = self.plan(input, &Need { goal, ..need.and(ties.iter().copied()) })? else {
+                    return Ok(None);
+                };
+                let own_goal = limit_goal(limit.as_ref(), offset.as_ref(), None);
+                let Some(limit) = limit.clone().filter(|_| !ties.is_empty()) else {
+                    return Ok(Some(self.add_limit(input, limit.clone(), offset.clone(), own_goal)));
+                };
+                let rows = input.estimate().rows.min(own_goal.unwrap_or(f64::MAX));
+                let estimate = Estimate { rows, total: input.estimate().cost_of(own_goal), ..input.estimate() };
+                let (keys, offset) = (input.places(ties.iter().copied()), offset.clone());
+                Ok(Some(self.over(input, Vec::new(), estimate, |input| {
+                    Operator::LimitWithTies(operator::LimitWithTies { input, keys, limit, offset })
+                })))
+            }
+            Rel::Unique { input, on } => {
+                let goal = need.goal.map(|goal| goal * ROWS_PER_GROUP);
+                let Some(input) = self.plan(input, &Need { goal, ..need.and(on.iter().copied()) })? else {
+                    return Ok(None);
+                };
+                let estimate = Estimate { rows: input.estimate().rows / 2.0, ..input.estimate() };
+                let keys = input.places(on.iter().copied());
+                Ok(Some(
+                    self.over(input, Vec::new(), estimate, |input| Operator::Unique(operator::Unique { input, keys })),
+                ))
+            }
+            Rel::Expand { input, arrays } => {
+                let order = self.order_within(need.order, &input.columns());
+                let Some(input) = self.plan(input, &Need { order, ..inner })? else { return Ok(None) };
+                let rows = input.estimate().rows * ELEMENTS;
+                let estimate = Estimate { rows, total: input.estimate().total + rows * ROW, ..input.estimate() };
+                let bound = arrays.iter().map(|(_, array)| self.bind(array, &input.layout)).collect();
+                let expand = |input| Operator::Expand(operator::Expand { input, arrays: bound });
+                Ok(Some(self.over(input, ids(arrays).collect(), estimate, expand)))
+            }
+            _ if !need.order.is_empty() => Ok(None),
+            Rel::Leaf { plan, columns, is_volatile } => {
+                let leaf = Physical { plan: (**plan).clone(), layout: columns.clone(), ordered: 0, held: 0.0 };
+                Ok(Some(if *is_volatile { self.wrap(leaf) } else { leaf }))
+            }
+            Rel::Window { input, calls } => {
+                let input = self.plan_unordered(input, &need.whole(inner.columns))?;
+                let (estimate, held) = (input.estimate(), self.bytes(&input));
+                let estimate = estimate.blocking(estimate.sort_cost(None) * calls.len() as f64, estimate.rows);
+                let mut bound: Vec<_> = calls.iter().map(|(_, call)| call.clone()).collect();
+                for call in &mut bound {
+                    call.expressions(&mut |expr| *expr = self.bind(expr, &input.layout));
+                }
+                let window = |input| Operator::Window(operator::Window { input, calls: bound });
+                let output = self.over(input, ids(calls).collect(), estimate, window);
+                Ok(Some(Physical { held: output.held + held, ..output }))
+            }
+            Rel::Set { kind, all, branches, columns } => self.plan_set(*kind, *all, branches, columns, need).map(Some),
+            Rel::Recursive { first, step, all, table, columns } => {
+                let first = self.plan_branch(first, None, need.loops)?;
+                let step = self.plan_branch(step, None, need.loops_for(ITERATIONS))?;
+                let estimate = Estimate {
+                    rows: first.estimate().rows + ITERATIONS * step.estimate().rows,
+                    total: first.estimate().total + ITERATIONS * (step.estimate().total + ROUND_TRIP),
+                    ..first.estimate()
+                };
+                let (held, work_table) = (first.held + step.held, self.argument(*table));
+                let recursive = operator::Recursive { first: first.plan, step: step.plan, work_table, all: *all };
+                Ok(Some(self.of_operator(Operator::Recursive(recursive), columns.clone(), estimate, held)))
+            }
+            Rel::Work { table, columns } => {
+                let cte = self.local_cte_scan(*table, columns);
+                Ok(Some(cte.unwrap_or_else(|| self.work_table(*table, columns.clone(), WORK_TABLE_ROWS))))
+            }
+        }
+    }
+
+    /// An operator that keeps the order and the columns of its one input, and adds the columns `added`.
+    pub(super) fn over(
+        &mut self,
+        input: Physical,
+        added: Vec<Id>,
+        estimate: Estimate,
+        operator: impl FnOnce(SelectPlan) -> Operator,
+    ) -> Physical {
+        let Physical { plan, mut layout, ordered, held } = input;
+        layout.extend(added);
+        Physical { ordered, ..self.of_operator(operator(plan), layout, estimate, held) }
+    }
+
+    fn work_table(&mut self, table: Id, columns: Vec<Id>, rows: f64) -> Physical {
+        let operator = Operator::WorkTable(self.argument(table));
+        self.of_operator(operator, columns, Estimate { rows, startup: 0.0, total: rows * ROW }, 0.0)
+    }
+
+    /// A plan that returns exactly the output of `branch`.
+    pub(super) fn plan_branch(
+        &mut self,
+        branch: &Branch,
+        goal: Option<f64>,
+        loops: Option<f64>,
+    ) -> Result<Physical, Error> {
+        let need = Need { columns: branch.output.iter().copied().collect(), order: &[], goal, loops };
+        let plan = self.plan_unordered(&branch.rel, &need)?;
+        Ok(self.arrange(plan, &branch.output))
+    }
+
+    /// `conditions` have no subqueries. Any with a call only guides the choice of an index, and is not checked.
+    pub(super) fn plan_scan(
+        &mut self,
+        access: &Access,
+        columns: &[Id],
+        conditions: &[Expr],
+        need: &Need<'_>,
+    ) -> Option<Physical> {
+        let order = self.order_within(need.order, &columns.iter().copied().collect());
+        let used = &need.columns | &self.uses(conditions.iter().chain(order.iter().map(|key| &key.expr)));
+        let positions = access.columns.iter().copied().chain([access.table.columns.len()]);
+        let (layout, positions): (Vec<Id>, Vec<usize>) =
+            columns.iter().copied().zip(positions).filter(|(id, _)| used.contains(id)).unzip();
+        let mut access = access.clone().wanting(positions);
+        let mut filter: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, &layout)).collect();
+        let output: Vec<Expr> = order.iter().map(|key| self.bind(&key.expr, &layout)).collect();
+        let key = |(place, key): (usize, &OrderKey)| SortKey {
+            place,
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        };
+        let keys: Vec<SortKey> = order.iter().enumerate().map(key).collect();
+
+        let mut candidates =
+            self.access_paths(&access, &filter, Order { keys: &keys, output: &output, goal: need.goal });
+        candidates.retain(|candidate| need.is_served_by(candidate.ordered));
+        let cost =
+            |estimate: Estimate, ordered: usize| estimate.cost_of(self.goal_of_prefix(need, ordered, estimate.rows));
+        let best = candidates
+            .into_iter()
+            .min_by(|a, b| cost(a.estimate, a.ordered).total_cmp(&cost(b.estimate, b.ordered)))?;
+        let (ordered, mut estimate) = (best.ordered, best.estimate);
+        best.apply(&mut access, &mut filter);
+        if need.goal.is_some() {
+            access.limit_reading(&filter);
+        }
+        filter.retain(|condition| !condition.must_await());
+        let fetches =
+            matches!(&access.path, Path::Index(path) if !path.covering) || matches!(access.path, Path::Union(_));
+        let waits = ROUND_TRIP * if fetches { 2.0 } else { 1.0 } / need.loops.unwrap_or(1.0);
+        (estimate.startup, estimate.total) = (estimate.startup + waits, estimate.total + waits);
+        let mut scan = self.of_source(Source::Table(Box::new(access)), layout, estimate, 0.0);
+        scan.plan.filter = conjunction(filter);
+        Some(Physical { ordered, ..scan })
+    }
+
+    /// The rows to read for `need` from an input of `rows` rows that is sorted by only `ordered` keys: the last run of
+    /// rows with equal keys must be read to its end.
+    fn goal_of_prefix(&self, need: &Need<'_>, ordered: usize, rows: f64) -> Option<f64> {
+        if ordered == need.order.len() {
+            return need.goal;
+        }
+        need.goal.map(|goal| goal + self.run_length(&need.order[..ordered], rows))
+    }
+
+    fn run_length(&self, keys: &[OrderKey], rows: f64) -> f64 {
+        let columns = self.uses(keys.iter().map(|key| &key.expr));
+        rows / columns.iter().map(|id| self.columns[*id].distribution.distinct_values()).product::<f64>()
+    }
+
+    fn plan_filter(&mut self, rel: &Rel, input: &Rel, conditions: &[Expr], need: &Need<'_>) -> Planned {
+        let (early, late) = self.split_by_cost(conditions);
+        let inner = need.and(self.uses(&late));
+        let planned = match input {
+            Rel::Join { .. } => return self.plan_join(rel, need),
+            Rel::Scan { access, columns, policies } if policies.iter().any(|it| self.has_subquery(it)) => {
+                return self.plan_policy_subplans(access, columns, policies, conditions, need);
+            }
+            Rel::Scan { access, columns, policies } => {
+                // An index on a call of an immutable routine can serve these.
+                let indexable = late.iter().filter(|it| !self.has_subplan(it) && it.must_await() && !it.is_volatile());
+                let conditions: Vec<Expr> = policies.iter().chain(&early).chain(indexable).cloned().collect();
+                self.plan_table(access, columns, &conditions, &inner)?
+            }
+            // Not through `plan`, which could materialize the table before a lookup sees the conditions.
+            _ if input.is_system_table() => self.plan_operator(input, &inner)?.map(|leaf| {
+                let filtered = self.add_filter(leaf, &early);
+                self.with_system_estimate(filtered)
+            }),
+            _ => {
+                let inner = Need { goal: need.goal.map(|goal| goal * 2.0), ..inner.and(self.uses(&early)) };
+                self.plan(input, &inner)?.map(|input| self.add_filter(input, &early))
+            }
+        };
+        planned.map(|input| self.add_conditions(input, &late, need)).transpose()
+    }
+
+    /// The conditions to check before any subquery runs, and the rest.
+    pub(super) fn split_by_cost(&self, conditions: &[Expr]) -> (Vec<Expr>, Vec<Expr>) {
+        let has_subqueries = conditions.iter().any(|condition| self.has_subquery(condition));
+        let is_late = |condition: &Expr| has_subqueries && (self.has_subquery(condition) || condition.is_volatile());
+        conditions.iter().cloned().partition(|condition| !is_late(condition))
+    }
+
+    fn plan_map(&mut self, input: &Rel, values: &[(Id, Expr)], need: &Need<'_>) -> Planned {
+        let has_effects = values.iter().any(|(_, it)| self.has_effects(it) || (it.is_volatile() && it.must_await()));
+        // Routines and volatile functions may observe each other, as `currval` does `nextval`, so they keep their
+        // order.
+        let is_ordered = |value: &Expr| has_effects && self.is_volatile(value);
+        let is_needed =
+            |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile() || is_ordered(value);
+        let (computed, plain): (Vec<_>, Vec<_>) = values
+            .iter()
+            .filter(is_needed)
+            .cloned()
+            .partition(|(_, value)| self.has_subquery(value) || is_ordered(value));
+        let order =
+            need.order.iter().map_while(|key| Some(OrderKey { expr: substitute_small(&key.expr, values)?, ..*key }));
+        let order: Vec<_> = order.take_while(|key| !self.has_subquery(&key.expr) && !key.expr.is_volatile()).collect();
+        if !need.is_served_by(order.len()) {
+            return Ok(None);
+        }
+        let used = self.uses(computed.iter().chain(&plain).map(|(_, value)| value));
+        let Some(input) = self.plan(input, &Need { order: &order, ..need.and(used) })? else { return Ok(None) };
+        let input = self.add_subplans(input, &computed, need)?;
+        Ok(Some(self.add_columns(input, &plain)))
+    }
+
+    fn plan_group(&mut self, input: &Rel, grouping: &LogicalGrouping, need: &Need<'_>) -> Planned {
+        let mut grouping = grouping.clone();
+        grouping.aggregates.retain(|(id, call)| need.columns.contains(id) || call.parts().any(Expr::is_volatile));
+        let arguments = grouping.aggregates.iter().flat_map(|(_, call)| call.parts());
+        let whole = need.whole(self.uses(grouping.keys.iter().map(|(_, key)| key).chain(arguments)));
+        if !need.order.is_empty() {
+            let is_key = |key: &&OrderKey| matches!(key.expr, Expr::Column(id) if whole.columns.contains(&id));
+            let order = &need.order[..need.order.iter().take_while(is_key).count()];
+            if order.is_empty() || need.goal.is_none() || grouping.sets.is_some() {
+                return Ok(None);
+            }
+            let goal = need.goal.map(|goal| goal * ROWS_PER_GROUP);
+            let Some(input) = self.plan(input, &Need { order, goal, ..whole })? else { return Ok(None) };
+            return Ok(Some(self.in_segments(input, order, |this, chunk| this.add_grouping(chunk, &grouping))));
+        }
+        let all = self.plan_unordered(input, &whole)?;
+        let extremes = self.plan_extremes(input, &grouping, &whole)?;
+        let best = extremes.filter(|extremes| extremes.estimate().total <= all.estimate().total).unwrap_or(all);
+        let unordered = best.estimate();
+        let hashed = self.add_grouping(best, &grouping);
+        if hashed.estimate().rows < MANY_GROUPS {
+            return Ok(Some(hashed));
+        }
+        Ok(Some(self.plan_ordered_group(input, &grouping, &whole, unordered)?.unwrap_or(hashed)))
+    }
+
+    /// Groups `input` in chunks, if reading it in the order of a key with many values costs little more.
+    fn plan_ordered_group(
+        &mut self,
+        input: &Rel,
+        grouping: &LogicalGrouping,
+        whole: &Need<'_>,
+        unordered: Estimate,
+    ) -> Planned {
+        if grouping.sets.is_some() || !self.explores() || self.rel_is_volatile(input) {
+            return Ok(None);
+        }
+        for (_, key) in &grouping.keys {
+            let Expr::Column(id) = key else { continue };
+            let values = &self.columns[*id].distribution;
+            if values.distinct_values() < MANY_GROUPS || values.largest_fraction() * unordered.rows > CHUNK_ROWS_MAX {
+                continue;
+            }
+            let order = &[OrderKey { expr: key.clone(), descending: false, nulls_first: false }];
+            let sorted = self.plan(input, &Need { order, ..whole.clone() })?;
+            if let Some(sorted) = sorted.filter(|sorted| sorted.estimate().total <= unordered.total * ORDERED_COST_MAX)
+            {
+                return Ok(Some(self.in_segments(sorted, order, |this, chunk| this.add_grouping(chunk, grouping))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// If all aggregates are min or max: the rows of `input` that hold their results, each read first in its order.
+    fn plan_extremes(&mut self, input: &Rel, grouping: &LogicalGrouping, whole: &Need<'_>) -> Planned {
+        if !grouping.keys.is_empty() || grouping.sets.is_some() || !self.explores() {
+            return Ok(None);
+        }
+        // Each aggregate gets its own plan of the input.
+        if grouping.aggregates.len() > 1 && input.has_choice() {
+            return Ok(None);
+        }
+        let layout: Vec<Id> = whole.columns.intersection(&input.columns()).copied().collect();
+        let mut firsts = Vec::new();
+        for (_, call) in &grouping.aggregates {
+            let Some((candidates, key)) = self.extreme_row(input, call) else { return Ok(None) };
+            let order = &[OrderKey { expr: Expr::Column(key.column), descending: key.descending, nulls_first: false }];
+            let Some(sorted) = self.plan(&candidates, &Need { order, goal: Some(1.0), ..whole.clone() })? else {
+                return Ok(None);
+            };
+            let first = self.add_limit(sorted, Some(Expr::Constant(crate::value::Value::Int64(1))), None, Some(1.0));
+            firsts.push(self.arrange(first, &layout));
+        }
+        if firsts.len() <= 1 {
+            return Ok(firsts.pop());
+        }
+        let total = firsts.iter().map(|first| first.estimate().total).sum();
+        let estimate = Estimate { rows: firsts.len() as f64, total, ..firsts[0].estimate() };
+        let held = firsts.iter().map(|first| first.held).sum();
+        let append = Operator::Append(firsts.into_iter().map(|first| first.plan).collect());
+        Ok(Some(self.of_operator(append, layout, estimate, held)))
+    }
+
+    /// Applies `stage` to chunks of `input`, which is sorted by a prefix of `order`. All keys are columns.
+    fn in_segments(
+        &mut self,
+        input: Physical,
+        order: &[OrderKey],
+        stage: impl FnOnce(&mut Self, Physical) -> Physical,
+    ) -> Physical {
+        let (order, before) = (&order[..input.ordered], input.estimate());
+        let table = self.new_column("(chunk)", &crate::types::Type::Unknown);
+        let chunk = self.work_table(table, input.layout.clone(), before.rows);
+        let body = stage(self, chunk);
+        let run = self.run_length(order, before.rows).min(before.rows);
+        let total = before.total + body.estimate().total;
+        let startup = Estimate { total, ..before }.cost_of(Some(run));
+        let estimate = Estimate { rows: body.estimate().rows, startup, total };
+        let keys = input.places(self.uses(order.iter().map(|key| &key.expr)));
+        let held = input.held + self.bytes(&input) * (run / before.rows.max(1.0)).clamp(1e-9, 1.0);
+        let segments =
+            operator::Segments { input: input.plan, keys, work_table: self.argument(table), body: body.plan };
+        Physical { ordered: order.len(), ..self.of_operator(Operator::Segments(segments), body.layout, estimate, held) }
+    }
+
+    fn plan_sort(&mut self, input: &Rel, keys: &[Key], need: &Need<'_>) -> Planned {
+        let matches = |(wanted, key): &(&OrderKey, &Key)| {
+            matches!(wanted.expr, Expr::Column(id) if id == key.column)
+                && (wanted.descending, wanted.nulls_first) == (key.descending, key.nulls_first)
+        };
+        let ordered = need.order.iter().zip(keys).take_while(matches).count();
+        if !need.is_served_by(ordered) {
+            return Ok(None);
+        }
+        let columns = need.and(keys.iter().map(|key| key.column)).columns;
+        let unsorted = self.plan_unordered(input, &need.whole(columns.clone()))?;
+        let mut best = self.add_sort(unsorted, keys, need.goal);
+        let key = |key: &Key| OrderKey {
+            expr: Expr::Column(key.column),
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        };
+        let order: Vec<OrderKey> = keys.iter().map(key).collect();
+        if self.explores()
+            && let Some(mut sorted) = self.plan(input, &Need { columns, order: &order, ..need.clone() })?
+        {
+            if sorted.ordered < keys.len() {
+                sorted = self.in_segments(sorted, &order, |this, chunk| this.add_sort(chunk, keys, Some(2.0)));
+            }
+            if sorted.estimate().cost_of(need.goal) <= best.estimate().total {
+                best = sorted;
+            }
+        }
+        Ok(Some(Physical { ordered, ..best }))
+    }
+
+    fn plan_set(
+        &mut self,
+        kind: SetKind,
+        all: bool,
+        branches: &[Branch],
+        columns: &[Id],
+        need: &Need<'_>,
+    ) -> Result<Physical, Error> {
+        let is_union = kind == SetKind::Union;
+        let places: Vec<usize> =
+            (0..columns.len()).filter(|at| !is_union || need.columns.contains(&columns[*at])).collect();
+        let pick = |ids: &[Id]| -> Vec<Id> { places.iter().map(|place| ids[*place]).collect() };
+        let mut inputs = Vec::with_capacity(branches.len());
+        for branch in branches {
+            let output = pick(&branch.output);
+            let own = Need { goal: need.goal.filter(|_| is_union), ..need.whole(output.iter().copied().collect()) };
+            let input = self.plan_unordered(&branch.rel, &own)?;
+            inputs.push(self.arrange(input, &output));
+        }
+        let sum = |part: fn(&Physical) -> f64| inputs.iter().map(part).sum::<f64>();
+        let (rows, total, held) = (sum(|it| it.estimate().rows), sum(|it| it.estimate().total), sum(|it| it.held));
+        let (first, bytes) = (inputs[0].estimate(), inputs.iter().map(|input| self.bytes(input)).sum::<f64>());
+        let plans: Vec<_> = inputs.into_iter().map(|input| input.plan).collect();
+        if is_union {
+            return Ok(self.of_operator(
+                Operator::Append(plans),
+                pick(columns),
+                Estimate { rows, total, ..first },
+                held,
+            ));
+        }
+        let Ok([left, right]) = <[_; 2]>::try_from(plans) else {
+            return Err(Error::internal("a set operation does not have two inputs"));
+        };
+        let estimate = Estimate { total, ..first }.blocking(rows * (HASH_BUILD + HASH_PROBE), first.rows / 2.0);
+        let operation = operator::SetOperation { left, right, intersect: kind == SetKind::Intersect, all };
+        Ok(self.of_operator(Operator::SetOperation(operation), pick(columns), estimate, held + bytes))
+    }
+}
+
+/// Whether the order of its rows is defined.
+fn is_sorted(rel: &Rel) -> bool {
+    match rel {
+        Rel::Map { input, .. } | Rel::Filter { input, .. } | Rel::Limit { input, .. } => is_sorted(input),
+        other => matches!(other, Rel::Sort { .. }),
+    }
+}

@@ -1,0 +1,158 @@
+//! Plans a statement: its CTEs, its uncorrelated subqueries, and the rows that it reads or changes.
+
+use super::Optimizer;
+use super::access_paths::Order;
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::logical::conditions::conjunction;
+use crate::logical::cte::MaterializedCte;
+use crate::logical::expression::Expr;
+use crate::logical::init_plan::{BoundPrerequisite, InitPlan, StatementPart, TimedInitPlan};
+use crate::logical::statement::{
+    BoundChange, BoundCheck, BoundInsert, BoundInsertSource, BoundMerge, BoundStatement, BoundUpsert, ChangedRows,
+};
+use crate::physical::access::{Access, Path};
+use crate::physical::estimate::Estimate;
+use crate::physical::select::Cte;
+use crate::physical::statement::{
+    Body, ChangePlan, InsertPlan, InsertSource, MergePlan, Prerequisite, RowCheck, Search, Upsert,
+};
+use crate::storage::RowLock;
+
+/// The physical plans of all parts of a statement.
+pub(crate) struct PlannedStatement {
+    pub(crate) body: Body,
+    pub(crate) prerequisites: Vec<Prerequisite>,
+    pub(crate) ctes: Vec<Cte>,
+}
+
+impl Optimizer<'_, '_> {
+    /// Plans a statement with the prerequisites and the CTEs that were bound for it.
+    pub(crate) fn statement(
+        &mut self,
+        statement: BoundStatement,
+        prerequisites: Vec<BoundPrerequisite>,
+        ctes: Vec<MaterializedCte>,
+    ) -> Result<PlannedStatement, Error> {
+        let mut ctes = self.statement_ctes(ctes)?;
+        let mut prerequisites: Vec<_> =
+            prerequisites.into_iter().map(|it| self.prerequisite(it)).collect::<Result<_, _>>()?;
+        let mut body = self.body(statement)?;
+        let has_parts = prerequisites.iter().any(|it| matches!(it, InitPlan::Part(_)));
+        if let (Body::Select(plan), false) = (&mut body, has_parts) {
+            let init_plans = prerequisites.iter_mut().filter_map(|prerequisite| match prerequisite {
+                InitPlan::Scalar(plan) | InitPlan::List(plan, _) | InitPlan::Exists(plan) => Some(&mut **plan),
+                _ => None,
+            });
+            self.share_groups(init_plans.chain(ctes.iter_mut().map(|cte| &mut cte.plan)).chain([plan]).collect());
+        }
+        Ok(PlannedStatement { body, prerequisites, ctes })
+    }
+
+    fn prerequisite(&mut self, bound: BoundPrerequisite) -> Result<Prerequisite, Error> {
+        Ok(match bound {
+            InitPlan::Scalar(query) => InitPlan::Scalar(Box::new(self.query(*query, None)?)),
+            InitPlan::List(query, element) => InitPlan::List(Box::new(self.query(*query, None)?), element),
+            InitPlan::Exists(query) => InitPlan::Exists(Box::new(self.query(*query, Some(1.0))?)),
+            InitPlan::Part(part) => {
+                let StatementPart { body, is_read, locking_ctes } = *part;
+                InitPlan::Part(Box::new(StatementPart { body: self.body(body)?, is_read, locking_ctes }))
+            }
+            InitPlan::Calling(calling) => {
+                let (timing, prerequisite) =
+                    (calling.timing, super::deeper(|| self.prerequisite(calling.prerequisite))?);
+                InitPlan::Calling(Box::new(TimedInitPlan { prerequisite, timing }))
+            }
+            InitPlan::Unused => InitPlan::Unused,
+            InitPlan::TxidCurrent => InitPlan::TxidCurrent,
+            InitPlan::TxidStatus(id) => InitPlan::TxidStatus(id),
+        })
+    }
+
+    fn body(&mut self, statement: BoundStatement) -> Result<Body, Error> {
+        Ok(match statement {
+            BoundStatement::Select(query) => Body::Select(self.query(query, None)?),
+            BoundStatement::Insert(insert) => Body::Insert(Box::new(self.insert(*insert)?)),
+            BoundStatement::Change(change) => Body::Change(Box::new(self.change(*change)?)),
+            BoundStatement::Merge(merge) => Body::Merge(Box::new(self.merge(*merge)?)),
+            BoundStatement::CopyIn(copy) => Body::CopyIn(copy),
+            BoundStatement::CopyOut(query, options) => Body::CopyOut(Box::new(self.query(*query, None)?), options),
+            BoundStatement::Utility(statement) => Body::Utility(statement),
+        })
+    }
+
+    fn row_checks(&mut self, checks: Vec<BoundCheck>, table: &Table) -> Result<Vec<RowCheck>, Error> {
+        let plan = |BoundCheck { condition, error, shows_row, stage }| {
+            Ok(RowCheck { computed: self.check_subplans(&condition, table)?, condition, error, shows_row, stage })
+        };
+        checks.into_iter().map(plan).collect()
+    }
+
+    fn insert(&mut self, insert: BoundInsert) -> Result<InsertPlan, Error> {
+        let BoundInsert { target, source, reads_itself, upsert, leaf_upserts, checks, returning } = insert;
+        let checks = self.row_checks(checks, &target.table)?;
+        let is_one_row = matches!(&source, BoundInsertSource::Rows(rows) if rows.count() == 1);
+        let computed = match &upsert {
+            Some(upsert) => self.upsert_subplans(upsert, &target.table, is_one_row)?,
+            None => Vec::new(),
+        };
+        let planned = |BoundUpsert { arbiters, new_row, filter }| Upsert {
+            arbiters,
+            new_row,
+            filter,
+            computed: computed.clone(),
+        };
+        let (upsert, leaf_upserts) = (upsert.map(planned), leaf_upserts.into_iter().map(planned).collect());
+        let source = match source {
+            BoundInsertSource::Rows(rows) => InsertSource::Rows(rows),
+            BoundInsertSource::Query(query, whole) => InsertSource::Query(Box::new(self.query(*query, None)?), whole),
+        };
+        Ok(InsertPlan { target, source, reads_itself, upsert, leaf_upserts, checks, returning })
+    }
+
+    fn change(&mut self, change: BoundChange) -> Result<ChangePlan, Error> {
+        let BoundChange { target, rows, new_row, checks, returning } = change;
+        let mut plan = ChangePlan {
+            checks: self.row_checks(checks, &target.table)?,
+            access: Access::whole_rows(target.table.clone()),
+            target,
+            filter: None,
+            new_row,
+            found_by: None,
+            search: None,
+            estimate: Estimate::default(),
+            returning,
+        };
+        match rows {
+            ChangedRows::Found(query) => plan.found_by = Some(Box::new(self.query(*query, None)?)),
+            ChangedRows::Filtered(mut conditions) => {
+                plan.access.lock = Some(RowLock::for_change(!plan.is_update()));
+                plan.estimate = self.choose_access(&mut plan.access, &mut conditions, Order::default());
+                plan.filter = conjunction(conditions);
+                plan.search = Search::of(&plan.access, &plan.filter);
+            }
+        }
+        Ok(plan)
+    }
+
+    fn merge(&mut self, BoundMerge { target, rows, actions, checks }: BoundMerge) -> Result<MergePlan, Error> {
+        let (checks, access) = (self.row_checks(checks, &target.table)?, Access::whole_rows(target.table.clone()));
+        Ok(MergePlan { rows: self.query(rows, None)?, target, access, actions, checks })
+    }
+}
+
+impl Search {
+    /// For an access and a condition over whole rows; `None` if the access is by keys.
+    pub(crate) fn of(whole: &Access, filter: &Option<Expr>) -> Option<Search> {
+        if let Path::Keys(_) = whole.path {
+            return None;
+        }
+        let (mut filter, mut columns) = (filter.clone(), Vec::new());
+        if let Some(filter) = &mut filter {
+            columns = filter.columns();
+            columns.sort_unstable();
+            filter.map_columns(&mut |column| columns.partition_point(|before| *before < column));
+        }
+        Some(Search { access: whole.clone().wanting(columns), filter })
+    }
+}

@@ -1,0 +1,67 @@
+//! The route by which the keys of a hash join reach a scan below it, as a [`KeyFilter`](crate::program::KeyFilter).
+//!
+//! A filter may go wherever dropping the rows with one value in a column removes only result rows that have this value.
+
+use super::access::Path;
+use super::operator::{JoinType, Operator};
+use super::select::{SelectPlan, Source};
+use crate::logical::expression::Expr;
+use crate::types::Type;
+
+/// A cheaper scan gains less from a filter than the filter costs.
+const SCAN_COST_MIN: f64 = 5000.0;
+
+/// Where a result column of a plan comes from.
+pub enum Origin<'p> {
+    /// The column at this place of the plan's own scan.
+    Scan(usize),
+    /// The result column at this place of the plan's first input.
+    Input(&'p SelectPlan, usize),
+}
+
+/// The place of the column whose value `expr` has.
+pub fn column_of(expr: &Expr) -> Option<usize> {
+    match expr {
+        Expr::Column(place) => Some(*place),
+        Expr::Cast(cast) if matches!((&cast.0.from, &cast.0.to), (Type::Varchar(_), Type::Text)) => column_of(&cast.1),
+        _ => None,
+    }
+}
+
+/// One step of the route from the result column at `place`; `None` if a filter cannot go further.
+pub fn origin(plan: &SelectPlan, place: usize) -> Option<Origin<'_>> {
+    if plan.limit.is_some() || plan.offset.is_some() {
+        return None;
+    }
+    let mut place = column_of(plan.output.get(place)?)?;
+    if let Some(grouping) = &plan.grouping {
+        place = column_of(grouping.keys.get(place).filter(|_| grouping.sets.is_none())?)?;
+    }
+    let input = match &plan.source {
+        Source::Table(access) => {
+            let is_scan = matches!(access.path, Path::Range(_)) && access.lock.is_none() && !access.with_key;
+            return (is_scan && plan.estimates.source.total >= SCAN_COST_MIN).then_some(Origin::Scan(place));
+        }
+        Source::Subquery(input, wanted) => return Some(Origin::Input(input, *wanted.get(place)?)),
+        Source::Operator(operator) => match &**operator {
+            Operator::HashJoin(join) if !matches!(join.join_type, JoinType::Right | JoinType::Full) => &join.outer,
+            Operator::NestedLoop(join) => &join.outer,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    (place < input.columns.len()).then_some(Origin::Input(input, place))
+}
+
+/// Whether a filter on the result column at `place` reaches a scan that is worth filtering.
+pub(crate) fn reaches_scan(top: &SelectPlan, mut place: usize) -> bool {
+    let mut plan = top;
+    loop {
+        match origin(plan, place) {
+            None => return false,
+            // Volatile functions must be called for the same rows as without a filter.
+            Some(Origin::Scan(_)) => return !top.is_volatile(),
+            Some(Origin::Input(input, at)) => (plan, place) = (input, at),
+        }
+    }
+}

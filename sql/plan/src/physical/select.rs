@@ -1,0 +1,170 @@
+//! The physical plan of a query.
+//!
+//! Its stages are always the same: source, filter, grouping, output, DISTINCT, ORDER BY and LIMIT. Those that a query
+//! does not have cost nothing. Sort keys that are no result columns follow the visible ones, and are cut off at the
+//! end.
+
+use std::sync::Arc;
+
+use super::access::Access;
+use super::estimate::Estimates;
+use super::operator::Operator;
+use crate::answer::Column;
+use crate::logical::cte::{CteHeader, CteScan};
+use crate::logical::expression::Expr;
+use crate::logical::query::{Grouping, SortKey};
+use crate::logical::series::SeriesPlan;
+use crate::storage::RowLock;
+use crate::types::Type;
+use crate::virtual_tables::VirtualTable;
+
+/// A materialized CTE with its plan.
+#[derive(Clone, Debug)]
+pub struct Cte {
+    pub header: Arc<CteHeader>,
+    pub plan: SelectPlan,
+}
+
+impl SelectPlan {
+    /// The rows of a source that has these columns.
+    pub(crate) fn of_source(source: Source, columns: Arc<[Column]>) -> SelectPlan {
+        SelectPlan {
+            source,
+            filter: None,
+            grouping: None,
+            output: (0..columns.len()).map(Expr::Column).collect(),
+            columns,
+            hidden: Vec::new(),
+            distinct: false,
+            order_by: Vec::new(),
+            limit: None,
+            offset: None,
+            estimates: Estimates::default(),
+        }
+    }
+
+    /// Its expressions, without those of the plans below it and of LIMIT.
+    pub(super) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let (of_function, rows) = match &self.source {
+            Source::Series(series) => (vec![&series.start, &series.stop, &series.step], &[][..]),
+            Source::Unnest(array, _) => (vec![&**array], &[][..]),
+            Source::Values(rows) => (Vec::new(), &rows[..]),
+            _ => (Vec::new(), &[][..]),
+        };
+        let grouped = self.grouping.iter().flat_map(Grouping::expressions);
+        of_function.into_iter().chain(rows.iter().flatten()).chain(&self.filter).chain(grouped).chain(&self.output)
+    }
+
+    /// Whether its rows may be different each time, or it locks them.
+    pub fn is_volatile(&self) -> bool {
+        let of_source = match &self.source {
+            Source::Table(access) => access.lock.is_some(),
+            Source::Locked(_) => true,
+            Source::Cte(scan) => scan.is_lazy,
+            Source::Subquery(plan, _) => plan.is_volatile(),
+            Source::Operator(operator) => operator.is_volatile(),
+            _ => false,
+        };
+        of_source || self.expressions().chain(&self.limit).chain(&self.offset).any(Expr::is_volatile)
+    }
+
+    /// Adds the keys of the rows that the query itself locks as last columns, of type `bytea`.
+    pub fn add_locked_keys(&mut self) {
+        let places = match &mut self.source {
+            Source::Table(access) if access.lock.is_some() => {
+                access.with_key = true;
+                access.columns.len()..access.columns.len() + 1
+            }
+            Source::Locked(locked) => {
+                locked.with_keys = true;
+                locked.rows.columns.len()..locked.rows.columns.len() + locked.tables.len()
+            }
+            _ => return,
+        };
+        let visible = self.columns.len();
+        self.order_by.iter_mut().filter(|key| key.place >= visible).for_each(|key| key.place += places.len());
+        let keys = places.clone().map(|_| Column::plain("?column?", Type::Bytea));
+        self.columns = self.columns.iter().cloned().chain(keys).collect();
+        self.output.splice(visible..visible, places.map(Expr::Column));
+    }
+
+    /// Whether rows come out as the source gives them: no sorting, grouping or DISTINCT, which hold rows back.
+    pub fn streams(&self) -> bool {
+        self.grouping.is_none() && !self.distinct && self.order_by.is_empty()
+    }
+}
+
+/// The rows of a query, once the stored rows that they were made of are locked.
+#[derive(Clone, Debug)]
+pub struct LockedRows {
+    /// The query.
+    pub rows: SelectPlan,
+    /// What is locked for each of its rows.
+    pub tables: Vec<LockedTable>,
+    /// Each row is followed by the key of each table's row, as `bytea`.
+    pub with_keys: bool,
+}
+
+/// A table whose whole rows stand in those of a query.
+#[derive(Clone, Debug)]
+pub struct LockedTable {
+    /// Reads them by their keys.
+    pub access: Access,
+    /// How they are locked.
+    pub lock: RowLock,
+    /// The place of their first column. If the table's columns do not determine it, the row's key follows the last one.
+    pub place: usize,
+}
+
+/// The physical plan of a query: a source, followed by fixed stages.
+#[derive(Clone, Debug)]
+pub struct SelectPlan {
+    /// Where rows come from.
+    pub source: Source,
+    /// WHERE, as far as the source does not see to it.
+    pub filter: Option<Expr>,
+    /// GROUP BY and aggregates.
+    pub grouping: Option<Grouping>,
+    /// The visible columns, then hidden sort keys.
+    pub output: Vec<Expr>,
+    /// The visible columns.
+    pub columns: Arc<[Column]>,
+    /// The types of the hidden sort keys.
+    pub hidden: Vec<Type>,
+    /// Equal rows are given once.
+    pub distinct: bool,
+    /// What is left to sort; empty if the source gives the order.
+    pub order_by: Vec<SortKey>,
+    /// LIMIT.
+    pub limit: Option<Expr>,
+    /// OFFSET.
+    pub offset: Option<Expr>,
+    pub estimates: Estimates,
+}
+
+/// Where rows come from.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// One row without columns.
+    OneRow,
+    /// VALUES.
+    Values(Arc<Vec<Vec<Expr>>>),
+    /// generate_series().
+    Series(Box<SeriesPlan>),
+    /// unnest(array), with the type of the elements.
+    Unnest(Box<Expr>, Type),
+    /// A stored table.
+    Table(Box<Access>),
+    /// Rows that were worked out before the first row, from the slot with this number.
+    Kept(usize),
+    /// A materialized CTE.
+    Cte(CteScan),
+    /// A table of the system, with the columns wanted.
+    Virtual(VirtualTable, Vec<usize>),
+    /// A subquery, with the columns wanted.
+    Subquery(Box<SelectPlan>, Vec<usize>),
+    /// The rows of a query over several relations with FOR UPDATE.
+    Locked(Box<LockedRows>),
+    /// A physical operator.
+    Operator(Box<Operator>),
+}

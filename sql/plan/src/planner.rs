@@ -1,0 +1,153 @@
+//! Runs the stages for one statement: binding, optimization, and for EXPLAIN printing.
+
+pub mod sql_routine;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::answer::Column;
+use crate::bind::binder::Binder;
+use crate::bind::expressions::domains::declared_types;
+use crate::bind::expressions::text_results::or_with_text_results;
+use crate::bind::statement::BoundCommand;
+use crate::bind::variables::RoutineScope;
+use crate::catalog::Catalog;
+use crate::context::{EvalContext, RoutineCall};
+use crate::error::Error;
+use crate::logical::init_plan::InitPlan;
+use crate::logical::statement::BoundStatement;
+use crate::optimize::Optimizer;
+use crate::optimize::statements::PlannedStatement;
+use crate::parse::{ExplainOptions, Parsed, Statement};
+use crate::physical::statement::Body;
+use crate::plan::effects::Effects;
+use crate::plan::{Explanation, Plan};
+use crate::storage::Past;
+use crate::types::Type;
+
+fn build(
+    parsed: &Parsed,
+    catalog: &Arc<Catalog>,
+    context: &dyn EvalContext,
+    parameters: &[Option<Type>],
+    pasts: &[Arc<dyn Past>],
+    scope: Option<RoutineScope<'_>>,
+) -> Result<Plan, Error> {
+    if let Statement::Explain(explain) = &*parsed.statement {
+        let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
+        let scope = scope.map(|scope| RoutineScope { result: None, ..scope });
+        let plan = build(&inner, catalog, context, parameters, pasts, scope)?;
+        return Ok(plan.explained(explain.options, began.elapsed(), context));
+    }
+    let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
+    binder.pasts = pasts;
+    binder.variables = scope.map(|scope| scope.variables);
+    binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
+    let command = binder.command(parsed)?;
+    if binder.has_retyped_parameters {
+        let declared = declared_types(binder.parameters, &binder.parameter_domains);
+        return build(parsed, catalog, context, &declared, pasts, scope);
+    }
+    let nested = scope.map(|scope| binder.nested_plan(&command.statement, scope).map(Box::new)).transpose()?;
+    Ok(Plan { nested, ..optimized(binder, command)? })
+}
+
+/// Optimizes a bound statement, and keeps what the binder has recorded about it.
+fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Error> {
+    let BoundCommand { statement, table_query, call } = command;
+    let (statement, utility) = match (table_query, statement) {
+        (Some(query), BoundStatement::Utility(utility)) => (BoundStatement::Select(query), Some(utility)),
+        (_, statement) => (statement, None),
+    };
+    let (prerequisites, ctes) = (std::mem::take(&mut binder.prerequisites), std::mem::take(&mut binder.ctes));
+    let mut optimizer = Optimizer::new(&binder);
+    let PlannedStatement { body, prerequisites, ctes } = optimizer.statement(statement, prerequisites, ctes)?;
+    let Optimizer { scanned_partitions, used_statistics, checks_read_target, .. } = optimizer;
+    let (body, table_query) = match (utility, body) {
+        (Some(utility), Body::Select(query)) => (Body::Utility(utility), Some(Box::new(query))),
+        (_, body) => (body, None),
+    };
+    let parts =
+        prerequisites.iter().filter_map(|it| if let InitPlan::Part(part) = it { Some(&part.body) } else { None });
+    let bodies = Vec::from_iter(parts.chain([&body]));
+    binder.use_partitions(&scanned_partitions, &|table| {
+        matches!(body, Body::Utility(_)) || bodies.iter().filter_map(|it| it.target()).any(|it| it.id == table.id)
+    });
+    Ok(Plan {
+        effects: Effects::of(&body, &bodies, &binder),
+        shared_storage: (bodies.len() > 1 || checks_read_target).then(|| binder.shared_storage()),
+        columns: call.as_ref().map_or_else(|| body.columns(), |(call, _)| call_columns(call)),
+        parameters: binder.parameter_types()?,
+        body,
+        analyze: None,
+        table_query,
+        call,
+        nested: None,
+        parameter_domains: binder.parameter_domains,
+        prerequisites,
+        ctes,
+        tables: binder.tables,
+        sequences: binder.sequences,
+        names: binder.names,
+        stamp: binder.catalog.stamp(),
+        shows_catalog: binder.shows_catalog,
+        needs: binder.needs,
+        statistics: used_statistics,
+    })
+}
+
+impl Plan {
+    /// Plans a statement. `pasts` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can only
+    /// describe the statement.
+    ///
+    /// # Errors
+    /// Whatever is wrong with its names, types and clauses, with positions.
+    pub fn new(
+        parsed: &Parsed,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        parameters: &[Option<Type>],
+        pasts: &[Arc<dyn Past>],
+    ) -> Result<Plan, Error> {
+        or_with_text_results(|| build(parsed, catalog, context, parameters, pasts, None))
+    }
+
+    /// Plans a statement inside a routine. Its parameters are the variables that it uses.
+    ///
+    /// # Errors
+    /// As [`Plan::new`]; 42P13 and 42601 if its rows do not fit the result type.
+    pub fn in_routine(
+        parsed: &Parsed,
+        catalog: &Arc<Catalog>,
+        context: &dyn EvalContext,
+        scope: RoutineScope<'_>,
+    ) -> Result<Plan, Error> {
+        or_with_text_results(|| build(parsed, catalog, context, &[], &[], Some(scope)))
+    }
+
+    /// The plan of EXPLAIN for this plan. With ANALYZE it keeps its body, so it is authorized, retried and committed as
+    /// the statement itself is.
+    pub(crate) fn explained(self, options: ExplainOptions, planning_time: Duration, context: &dyn EvalContext) -> Plan {
+        let (explanation, columns) =
+            (Explanation { options, planning_time }, Some(crate::print::explain::columns(options)));
+        if options.analyze {
+            return Plan { columns, analyze: Some(explanation), ..self };
+        }
+        Plan {
+            body: Body::Explain(explanation.rows(&self, None, context)),
+            columns,
+            prerequisites: Vec::new(),
+            ctes: Vec::new(),
+            sequences: Vec::new(),
+            effects: Effects::of_explain(),
+            shared_storage: None,
+            ..self
+        }
+    }
+}
+
+/// The row that CALL returns, if the procedure has output parameters.
+fn call_columns(call: &RoutineCall) -> Option<Arc<[Column]>> {
+    let columns = call.columns.iter().map(|(name, ty)| Column::plain(name, ty.clone()));
+    call.routine.outputs().next().map(|_| columns.collect())
+}
