@@ -226,7 +226,9 @@ impl RowWriter {
             if self.to_check.is_multiple_of(CHUNK_ROWS) {
                 self.inserted.write(table, transaction).await?;
             }
-            if self.to_check == 0 && (self.checks_all || context.nesting.in_subtransaction) {
+            // A savepoint or a handler can recover only from an error that the statement itself reports.
+            let may_recover = context.nesting.in_subtransaction || context.nesting.below_savepoint;
+            if self.to_check == 0 && (self.checks_all || may_recover) {
                 self.to_check = CHECKED_ROWS;
             }
         }
