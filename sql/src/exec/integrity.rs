@@ -175,9 +175,9 @@ impl Obligations {
                     }
                 }
             }
-            for (child, actions) in actions {
+            for actions in actions.into_values() {
                 let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
-                changed.extend(actions.carry_out(firing, context, transaction).await?.map(|follows| (child, follows)));
+                changed.extend(actions.carry_out(firing, context, transaction).await?);
             }
             acted |= !changed.is_empty();
         }

@@ -6,7 +6,10 @@
 //! The children's triggers fire as for an UPDATE or DELETE, and share the statement's queue. A BEFORE trigger cannot
 //! keep a child whose parent has gone: that is 23503.
 
-use std::collections::HashSet;
+mod moves;
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,7 +24,8 @@ use crate::cast::{Cast, CastContext, resolve_cast};
 use crate::catalog::{Link, Table};
 use crate::error::{Error, SqlState};
 use crate::key::encode_key;
-use crate::logical::expression::Expr;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::Target;
 use crate::parse::ddl::{Action, TriggerEvent};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
 use crate::value::{Row, Value};
@@ -94,12 +98,16 @@ impl Step<'_> {
 
     fn settings(&self, context: &StatementContext) -> Result<Vec<Setting>, Error> {
         let Link { child, key, parent, .. } = self.link;
+        // As in PostgreSQL, SET DEFAULT takes the defaults of the table that the foreign key was declared on.
+        let declaring = moves::declaring_ancestor(self.link, &context.catalog).map_or(child, |ancestor| &**ancestor);
         self.columns()
             .map(|(part, id)| {
                 let position = child.position(*id);
                 let cast =
                     resolve_cast(&parent.layout[key.referenced[part]], &child.layout[*id], CastContext::Assignment)?;
-                Ok(Setting { part, position, cast, default: context.binder().default_of(child, position)? })
+                let default =
+                    context.binder().default_of(declaring, declaring.find_column(&child.columns[position].name)?)?;
+                Ok(Setting { part, position, cast, default })
             })
             .collect()
     }
@@ -148,14 +156,14 @@ impl<'c> Actions<'c> {
         admit_kept(self.children.len())
     }
 
-    /// Deletes or changes the children. Gives what follows from that; `None` if there are none.
+    /// Deletes or changes the children. Returns what follows from that, for each table that has changed.
     pub(super) async fn carry_out(
         mut self,
         mut firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
-    ) -> Result<Option<Obligations>, Error> {
-        let Some(table) = self.steps.first().map(|step| step.link.child) else { return Ok(None) };
+    ) -> Result<Vec<(u32, Obligations)>, Error> {
+        let Some(table) = self.steps.first().map(|step| step.link.child) else { return Ok(Vec::new()) };
         let access = whole_rows(table, context)?;
         if self.steps.iter().any(|step| step.action == Action::SetDefault) {
             context.remembered.numbers.forget_epochs();
@@ -170,8 +178,14 @@ impl<'c> Actions<'c> {
             evaluator: StoredEvaluator::default(),
             unchanged: Vec::new(),
             triggers: None,
+            target: &target,
+            moved: BTreeMap::new(),
+            delete_triggers: None,
         };
         let all_assigned = assigned(table, &mut self.steps.iter());
+        if let Some((run, _)) = firing.as_ref().filter(|_| table.parent.is_some()) {
+            changes.delete_triggers = Triggers::of(&target, &[TriggerEvent::Delete], context).map(|it| (*run, it));
+        }
         if let Some((run, queue)) = &mut firing
             && let Some(mut triggers) = Triggers::of(&target, &events(&self.steps), context)
         {
@@ -208,11 +222,23 @@ impl<'c> Actions<'c> {
         }
         let mut obligations = changes.writer.flush(transaction).await?;
         changes.unchanged.into_iter().for_each(|(key, values)| obligations.note_values(key, values));
-        if let (Some((run, mut triggers)), Some((_, queue))) = (changes.triggers, firing) {
+        if let (Some((run, mut triggers)), Some((_, queue))) = (changes.triggers, &mut firing) {
             triggers.assign(&all_assigned);
-            *queue = Box::pin(triggers.end(run, transaction)).await?;
+            **queue = Box::pin(triggers.end(run, transaction)).await?;
         }
-        Ok(Some(obligations))
+        let mut follows = vec![(table.id, obligations)];
+        for (ancestor, rows) in changes.moved.into_values() {
+            if let Some(((run, triggers), (_, queue))) = changes.delete_triggers.as_ref().zip(firing.as_mut()) {
+                for (old, _) in &rows {
+                    Box::pin(triggers.after_partition_row(queue, [Some(old), None], run, transaction)).await?;
+                }
+            }
+            let rows = rows.into_iter().map(|(_, new)| new).collect();
+            let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+            follows
+                .extend(Box::pin(moves::insert_moved(rows, (table, &ancestor), firing, context, transaction)).await?);
+        }
+        Ok(follows)
     }
 }
 
@@ -253,7 +279,15 @@ struct ChildChanges<'a> {
     /// References that rows have kept, by foreign key. They are checked again.
     unchanged: Vec<(u32, Row)>,
     triggers: Option<(&'a Run, Box<Triggers>)>,
+    target: &'a Target,
+    /// By the id of the ancestor that routes them: the rows that have left this partition.
+    moved: BTreeMap<u32, (Arc<Table>, Vec<MovedRow>)>,
+    /// The row triggers that a move fires in this partition.
+    delete_triggers: Option<(&'a Run, Box<Triggers>)>,
 }
+
+/// The old and the new row.
+type MovedRow = (Row, Row);
 
 impl ChildChanges<'_> {
     /// Changes one row. If it `may_be_stale`, steps apply only as far as it still refers to their parents.
@@ -313,6 +347,7 @@ impl ChildChanges<'_> {
             }
         }
         // A trigger may keep the reference, and the child's type may round the new key to the one that has gone.
+        let ancestor = applied.iter().find_map(|(step, _)| moves::declaring_ancestor(step.link, &context.catalog));
         for (step, reference) in applied {
             let key = step.link.key;
             if is_skipped || new.as_ref().is_some_and(|row| table.pick(&key.columns, row) == reference) {
@@ -322,6 +357,12 @@ impl ChildChanges<'_> {
         if is_skipped {
             return Ok(());
         }
+        if let Some((ancestor, row)) = ancestor.zip(new.as_mut()) {
+            self.writer.generate(row, context)?;
+            if !self.target.partition_constraint.holds(&Scope::of(context), row)? {
+                return Box::pin(self.move_out(old, std::mem::take(row), ancestor, context, transaction)).await;
+            }
+        }
         self.writer.change(Some(old), new.as_deref_mut(), context, transaction).await?;
         if let Some((run, triggers)) = &mut self.triggers {
             if mark.is_some() {
@@ -329,6 +370,29 @@ impl ChildChanges<'_> {
             }
             Box::pin(triggers.after_row(Some(&old.row), new.as_deref(), run, transaction)).await?;
         }
+        Ok(())
+    }
+
+    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`moves::insert_moved`].
+    async fn move_out(
+        &mut self,
+        old: &Found,
+        new: Row,
+        ancestor: &Arc<Table>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if let Some((run, triggers)) = &self.delete_triggers
+            && !triggers.before_row(Some(&old.row), None, run, transaction).await?
+        {
+            // The row keeps its references, which are checked again.
+            let keys = self.steps.iter().map(|step| step.link.key);
+            self.unchanged.extend(keys.map(|key| (key.id, self.table.pick(&key.columns, &old.row))));
+            return Ok(());
+        }
+        self.writer.change(Some(old), None, context, transaction).await?;
+        let (_, rows) = self.moved.entry(ancestor.id).or_insert_with(|| (ancestor.clone(), Vec::new()));
+        rows.push((old.row.clone(), new));
         Ok(())
     }
 }

@@ -79,7 +79,7 @@ impl Binder<'_> {
     }
 
     /// As [`Binder::target`], for a statement whose rows are routed if the table is partitioned.
-    pub(crate) fn routed_target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
+    pub fn routed_target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
         if !table.is_partitioned() {
             return self.target(table);
         }

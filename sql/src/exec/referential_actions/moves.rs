@@ -1,0 +1,68 @@
+//! Moves the children that a referential action takes out of their partition.
+//!
+//! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. The inserts of
+//! one partition's children follow all their deletes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Firing;
+use crate::catalog::{Catalog, Link, Table};
+use crate::error::Error;
+use crate::exec::StatementContext;
+use crate::exec::integrity::Obligations;
+use crate::exec::row_writer::{KeyCheck, RowWriter};
+use crate::exec::triggers::Triggers;
+use crate::logical::expression::Scope;
+use crate::parse::ddl::TriggerEvent;
+use crate::storage::Transaction;
+use crate::value::Row;
+
+/// The partitioned table that a partition's foreign key was declared on; `None` if it is the table's own.
+pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Option<&'c Arc<Table>> {
+    let (mut source, mut found) = (link.child.inherited_from(link.key.id), None);
+    for ancestor in catalog.ancestors_of(link.child) {
+        let Some(key) = source else { break };
+        (source, found) = (ancestor.inherited_from(key), Some(ancestor));
+    }
+    found
+}
+
+/// Inserts whole rows of the partition `from` through its `ancestor`. Returns what follows, by the ids of the leaves.
+pub(super) async fn insert_moved(
+    rows: Vec<Row>,
+    (from, ancestor): (&Table, &Arc<Table>),
+    mut firing: Option<Firing<'_>>,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<(u32, Obligations)>, Error> {
+    let (target, positions) = (context.binder().routed_target(ancestor.clone())?, from.positions_of(ancestor)?);
+    let routing = target.routing.as_ref().ok_or_else(|| Error::internal("an ancestor has no partitions"))?;
+    let mut by_leaf: BTreeMap<usize, Vec<Row>> = BTreeMap::new();
+    for row in rows {
+        let row = Row::from_iter(positions.iter().map(|position| row[*position].clone()));
+        target.check_partition(&Scope::of(context), &row)?;
+        by_leaf.entry(routing.tree.route(&Scope::of(context), &row)?).or_default().push(row);
+    }
+    let mut follows = Vec::new();
+    for (leaf, rows) in by_leaf {
+        let leaf = &routing.leaves[leaf];
+        let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
+        let mut writer = RowWriter::new(leaf.target.clone(), KeyCheck::Statement);
+        writer.check_all_keys();
+        for mut row in rows.into_iter().map(|row| leaf.to_leaf(row)) {
+            let Some((triggers, (run, queue))) = triggers.as_ref().zip(firing.as_mut()) else {
+                writer.change(None, Some(&mut row), context, transaction).await?;
+                continue;
+            };
+            if triggers.before_row(None, Some(&mut row), run, transaction).await? {
+                writer.change(None, Some(&mut row), context, transaction).await?;
+                writer.write_held(transaction).await?;
+                triggers.after_partition_row(queue, [None, Some(&row)], run, transaction).await?;
+            }
+        }
+        follows.push((leaf.target.table.id, writer.flush(transaction).await?));
+        crate::cancel::yield_now().await;
+    }
+    Ok(follows)
+}
