@@ -184,7 +184,8 @@ impl Session {
             let catalog =
                 self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
             let settings = self.settings.view();
-            if prepared.fits(&catalog, &SearchPath { setting: settings.search_path(), rights: self.rights()? }) {
+            let path = SearchPath { setting: settings.search_path(), rights: self.rights()? };
+            if prepared.fits(&catalog, &path) && prepared.has_format(settings.format()) {
                 return Ok(prepared);
             }
         }

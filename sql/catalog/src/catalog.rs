@@ -46,7 +46,7 @@ pub use acl::{Acl, Granted, system_table_acl};
 pub use constraint::{Check, Constraint, ForeignKey, Link, Reference};
 pub use dependency::{Dependency, DependencyKind};
 pub use description::{Description, NameRow, TableStatistics};
-pub use edit::admit_key;
+pub use edit::{ExpressionKind, admit_key};
 pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL};
 pub use index::{Index, IndexKey, OperatorClass, Role, Statistics, TermKind, entry_value, split_entry_value};
 pub use keys::show_values;

@@ -62,6 +62,8 @@ pub struct Plan {
     pub stamp: u64,
     /// Whether its answer shows what is in the catalog, so that an outdated one will not do.
     pub shows_catalog: bool,
+    /// Its date and time literals follow the settings of each run, since it was not planned with fixed ones.
+    pub reads_literals_at_run: bool,
     /// Its effects besides its result.
     pub effects: Effects,
     /// Set if it has data-modifying CTEs, or checks new rows with subqueries on their own table: the storage ids under

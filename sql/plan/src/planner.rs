@@ -14,6 +14,7 @@ use crate::bind::variables::RoutineScope;
 use crate::catalog::Catalog;
 use crate::context::{EvalContext, RoutineCall};
 use crate::error::Error;
+use crate::format::FormatSettings;
 use crate::logical::init_plan::InitPlan;
 use crate::logical::statement::BoundStatement;
 use crate::optimize::Optimizer;
@@ -31,22 +32,23 @@ fn build(
     context: &dyn EvalContext,
     parameters: &[Option<Type>],
     pasts: &[Arc<dyn Past>],
+    literal_format: Option<&FormatSettings>,
     scope: Option<RoutineScope<'_>>,
 ) -> Result<Plan, Error> {
     if let Statement::Explain(explain) = &*parsed.statement {
         let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
         let scope = scope.map(|scope| RoutineScope { result: None, ..scope });
-        let plan = build(&inner, catalog, context, parameters, pasts, scope)?;
+        let plan = build(&inner, catalog, context, parameters, pasts, literal_format, scope)?;
         return Ok(plan.explained(explain.options, began.elapsed(), context));
     }
     let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
-    binder.pasts = pasts;
+    (binder.pasts, binder.literal_format) = (pasts, literal_format);
     binder.variables = scope.map(|scope| scope.variables);
     binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
     let command = binder.command(parsed)?;
     if binder.has_retyped_parameters {
         let declared = declared_types(binder.parameters, &binder.parameter_domains);
-        return build(parsed, catalog, context, &declared, pasts, scope);
+        return build(parsed, catalog, context, &declared, pasts, literal_format, scope);
     }
     let nested = scope.map(|scope| binder.nested_plan(&command.statement, scope).map(Box::new)).transpose()?;
     Ok(Plan { nested, ..optimized(binder, command)? })
@@ -91,6 +93,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         names: binder.names,
         stamp: binder.catalog.stamp(),
         shows_catalog: binder.shows_catalog,
+        reads_literals_at_run: binder.literal_format.is_none(),
         needs: binder.needs,
         statistics: used_statistics,
     })
@@ -98,7 +101,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
 
 impl Plan {
     /// Plans a statement. `pasts` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can only
-    /// describe the statement.
+    /// describe the statement. Date and time literals are read with `literal_format`, or else by the session at each run.
     ///
     /// # Errors
     /// Whatever is wrong with its names, types and clauses, with positions.
@@ -108,8 +111,9 @@ impl Plan {
         context: &dyn EvalContext,
         parameters: &[Option<Type>],
         pasts: &[Arc<dyn Past>],
+        literal_format: Option<&FormatSettings>,
     ) -> Result<Plan, Error> {
-        or_with_text_results(|| build(parsed, catalog, context, parameters, pasts, None))
+        or_with_text_results(|| build(parsed, catalog, context, parameters, pasts, literal_format, None))
     }
 
     /// Plans a statement inside a routine. Its parameters are the variables that it uses.
@@ -122,7 +126,7 @@ impl Plan {
         context: &dyn EvalContext,
         scope: RoutineScope<'_>,
     ) -> Result<Plan, Error> {
-        or_with_text_results(|| build(parsed, catalog, context, &[], &[], Some(scope)))
+        or_with_text_results(|| build(parsed, catalog, context, &[], &[], None, Some(scope)))
     }
 
     /// The plan of EXPLAIN for this plan. With ANALYZE it keeps its body, so it is authorized, retried and committed as

@@ -258,6 +258,6 @@ pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext)
 /// The execution of a trivial query in `context`.
 pub(super) fn execution_in(context: &StatementContext) -> Result<Run, Error> {
     let parsed = parse_in("SELECT 1", None)?;
-    let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[])?;
+    let plan = Plan::new(&parsed[0], &context.catalog, context, &[], &[], None)?;
     Ok(Run::within(Arc::new(plan), context.clone(), Vec::new()))
 }

@@ -10,6 +10,7 @@ use crate::answer::Column;
 use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::format::FormatSettings;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
@@ -36,6 +37,8 @@ pub(super) struct Compiled {
     described: Option<Arc<[Column]>>,
     /// A cursor's query: its rows are followed by the keys of the rows that it locks.
     pub(super) with_locked_keys: bool,
+    /// The settings of a prepared statement's session at PREPARE, by which its literals are read.
+    literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, Kept)>>,
     /// Where its runs are counted.
     pub(super) sums: OnceLock<Arc<Counters>>,
@@ -48,6 +51,7 @@ impl Compiled {
             explicit: explicit.to_vec(),
             described: None,
             with_locked_keys: false,
+            literal_format: None,
             plan: Mutex::new(None),
             sums: OnceLock::new(),
         }
@@ -59,8 +63,17 @@ impl Compiled {
     }
 
     /// The same with the types of parameters and result settled as `plan` has them: later plans keep them.
-    pub(super) fn settled(self, plan: &Plan) -> Compiled {
-        Compiled { explicit: plan.declared_parameters(), described: plan.columns.clone(), ..self }
+    pub(super) fn settled(self, plan: &Plan, format: &FormatSettings) -> Compiled {
+        let literal_format = Some(format.clone());
+        Compiled { explicit: plan.declared_parameters(), described: plan.columns.clone(), literal_format, ..self }
+    }
+
+    /// The settings at PREPARE, if they read dates and times differently from the `present` ones.
+    fn former_format(&self, present: &FormatSettings) -> Option<&FormatSettings> {
+        self.literal_format.as_ref().filter(|then| {
+            (&then.time_zone, then.date_order, then.interval_style)
+                != (&present.time_zone, present.date_order, present.interval_style)
+        })
     }
 
     /// Whether a plan gives what was described, if anything was.
@@ -104,14 +117,16 @@ impl Compiled {
         context: &dyn EvalContext,
         pasts: &[Arc<dyn Past>],
     ) -> Result<Arc<Plan>, Error> {
+        let literal_format = self.former_format(context.format());
         // A session whose role was dropped has no path, and must still be able to prepare RESET ROLE.
         if let Some(plan) = context.search_path().ok().and_then(|path| self.fitting(catalog, &path))
             && plan.is_current(context)
+            && (literal_format.is_none() || !plan.reads_literals_at_run)
         {
             return Ok(plan);
         }
         let (plan, kept) = Kept::of(|| {
-            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit, pasts)?;
+            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit, pasts, literal_format)?;
             if let (true, Body::Select(select)) = (self.with_locked_keys, &mut plan.body) {
                 select.add_locked_keys();
             }
@@ -152,6 +167,11 @@ impl Prepared {
             (Some(columns), Some(_)) => self.described(columns),
             (columns, described) => columns.is_none() && described.is_none(),
         })
+    }
+
+    /// Whether preparing its text under these settings would read the literals alike.
+    pub(super) fn has_format(&self, format: &FormatSettings) -> bool {
+        self.compiled.as_ref().is_none_or(|compiled| compiled.former_format(format).is_none())
     }
 
     /// Whether rows of these columns are what was described.

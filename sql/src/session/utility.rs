@@ -268,7 +268,7 @@ impl Session {
         Ok(Prepared {
             parameters: plan.parameters.clone(),
             columns: plan.columns.clone(),
-            compiled: Some(Arc::new(compiled.settled(&plan))),
+            compiled: Some(Arc::new(compiled.settled(&plan, &context.format))),
         })
     }
 

@@ -11,6 +11,17 @@ use crate::types::Type;
 /// Most columns of a key or an index.
 const KEY_COLUMNS_MAX: usize = 32;
 
+/// The way in which a stored expression is bound.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExpressionKind {
+    /// A default or a generated column, which is converted to this type.
+    Value(Type),
+    /// A check, or the key or predicate of an index or a partitioned table.
+    OverRow,
+    /// WHEN, over OLD and NEW.
+    TriggerCondition,
+}
+
 impl Table {
     /// Without columns; `id` is its storage id too.
     pub fn new(id: u32, name: &str) -> Table {
@@ -45,22 +56,25 @@ impl Table {
         }
     }
 
-    /// All stored expressions of it.
-    pub fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
+    /// Its stored expressions, always in the same order.
+    pub fn expressions_mut(&mut self) -> impl Iterator<Item = (ExpressionKind, &mut String)> {
+        fn text<C>(indexed: &mut Indexed<C>) -> Option<&mut String> {
+            if let Indexed::Expression(text) = indexed { Some(text) } else { None }
+        }
         let of_indexes = self.indexes.iter_mut().flat_map(|index| {
-            let parts = index
-                .keys
-                .iter_mut()
-                .filter_map(|part| if let Indexed::Expression(text) = &mut part.indexed { Some(text) } else { None });
-            parts.chain(&mut index.predicate)
+            index.keys.iter_mut().filter_map(|key| text(&mut key.indexed)).chain(&mut index.predicate)
         });
-        let defaults = self.columns.iter_mut().filter_map(|column| column.default.as_mut());
-        let conditions = self.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut());
         let partition_keys = self.partitioning.iter_mut().flat_map(|it| &mut Arc::make_mut(it).keys);
-        let of_key = partition_keys
-            .filter_map(|key| if let Indexed::Expression(text) = &mut key.source { Some(text) } else { None });
         let checks = self.checks.iter_mut().map(|check| &mut check.expression);
-        defaults.chain(checks).chain(of_indexes).chain(conditions).chain(of_key)
+        let over_row = checks.chain(of_indexes).chain(partition_keys.filter_map(|key| text(&mut key.source)));
+        let values = self
+            .columns
+            .iter_mut()
+            .filter_map(|column| Some((ExpressionKind::Value(column.ty.clone()), column.default.as_mut()?)));
+        let conditions = self.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut());
+        values
+            .chain(over_row.map(|text| (ExpressionKind::OverRow, text)))
+            .chain(conditions.map(|text| (ExpressionKind::TriggerCondition, text)))
     }
 
     /// The positions of the columns of DISTRIBUTE BY HASH; 42P16 unless they are part of the primary key.

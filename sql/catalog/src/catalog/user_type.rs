@@ -217,9 +217,13 @@ impl Catalog {
 
     /// The type with this OID, unless it is built in.
     pub fn type_by_oid(&self, oid: u32) -> Option<CatalogType<'_>> {
-        let extension = || self.extension(Extension::of_type(&Type::from_oid(oid)?)?).map(|extension| extension.id);
-        let found = CatalogType::of(self.object(extension().unwrap_or(oids::owner_of_type(oid)))?)?;
-        [found, found.array()].into_iter().find(|ty| ty.oid() == oid)
+        let of_object = |id: u32| {
+            let found = CatalogType::of(self.object(id)?)?;
+            [found, found.array()].into_iter().find(|ty| ty.oid() == oid)
+        };
+        // Row triggers ask for each row, and the search among the types of extensions is the slower one.
+        of_object(oids::owner_of_type(oid))
+            .or_else(|| of_object(self.extension(Extension::of_type(&Type::from_oid(oid)?)?)?.id))
     }
 
     /// The type with this name in a schema. Array types are not found.

@@ -7,6 +7,7 @@
 
 use std::collections::HashSet;
 
+use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::syntax::{self, DeepCopy, Rewritten, Visited, Walk};
@@ -122,6 +123,18 @@ fn unqualify(part: &mut ast::Expr, row: Option<&str>) -> bool {
 /// `row` is the name that means the whole row: that of the table, unless a column has it. On its own it is reported
 /// like a column.
 pub fn with_columns(stored: &str, row: Option<&str>, new_name: &mut dyn FnMut(&str) -> Option<String>) -> String {
+    with_columns_replaced(stored, row, &mut |name| new_name(name).map(quoted))
+}
+
+fn quoted(name: String) -> ast::Expr {
+    ast::Expr::Identifier(ast::Ident::with_quote('"', name))
+}
+
+fn with_columns_replaced(
+    stored: &str,
+    row: Option<&str>,
+    replacement: &mut dyn FnMut(&str) -> Option<ast::Expr>,
+) -> String {
     let Ok(mut expr) = parse_expression(stored) else { return stored.to_owned() };
     // The library represents a field's name as an expression, which only its place tells from a column.
     let (mut fields, mut has_changed) = (HashSet::new(), false);
@@ -133,8 +146,8 @@ pub fn with_columns(stored: &str, row: Option<&str>, new_name: &mut dyn FnMut(&s
         has_changed |= unqualify(part, row);
         match part {
             ast::Expr::Identifier(name) => {
-                if let Some(new) = new_name(&fold(name)) {
-                    (*name, has_changed) = (ast::Ident::with_quote('"', new), true);
+                if let Some(new) = replacement(&fold(name)) {
+                    (*part, has_changed) = (new, true);
                 }
             }
             ast::Expr::CompoundFieldAccess { access_chain, .. } => {
@@ -154,8 +167,21 @@ pub fn unqualified(stored: &str, row: Option<&str>) -> String {
     with_columns(stored, row, &mut |_| None)
 }
 
+/// With the whole row, which the text may call `row`, named after `table`. If a column hides that name, the row is
+/// written `(table.*)`.
+pub fn with_row_of(stored: &str, row: Option<&str>, table: &str, is_hidden: bool) -> String {
+    let whole_row = || match is_hidden {
+        true => {
+            let name = vec![ast::Ident::with_quote('"', table)].into();
+            ast::Expr::Nested(Box::new(ast::Expr::QualifiedWildcard(name, AttachedToken::empty())))
+        }
+        false => quoted(table.to_owned()),
+    };
+    with_wildcards_of(&with_columns_replaced(stored, row, &mut |name| (row == Some(name)).then(whole_row)), table)
+}
+
 /// With the new name of its table in `table.*`.
-pub fn with_wildcards_of(stored: &str, table: &str) -> String {
+fn with_wildcards_of(stored: &str, table: &str) -> String {
     let mut has_changed = false;
     let new = rewritten(stored, &mut |part| {
         let mut rename = |name: &mut ast::ObjectName| {
@@ -202,26 +228,6 @@ pub fn columns(stored: &str, row: Option<&str>) -> Vec<String> {
     names
 }
 
-/// With one column renamed. See [`with_columns`] for `row`.
-pub fn with_column_renamed(stored: &str, row: Option<&str>, from: &str, to: &str) -> String {
-    with_columns(stored, row, &mut |name| (name == from).then(|| to.to_owned()))
-}
-
-/// Whether it selects a field of this name from the result of a call.
-pub fn selects_from_call(stored: &str, field: &str) -> bool {
-    let mut found = false;
-    rewritten(stored, &mut |part| {
-        if let ast::Expr::CompoundFieldAccess { root, access_chain } = part
-            && access_chain.iter().any(
-                |access| matches!(access, ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if fold(name) == field),
-            )
-        {
-            root.walk(&mut |node| found |= matches!(node, Visited::Expr(ast::Expr::Function(_))));
-        }
-    });
-    found
-}
-
 /// The column that a part of a trigger's condition selects from OLD or NEW: `new.a`, `new.a[1]` or `(new).a`.
 fn row_field(part: &mut ast::Expr) -> Option<&mut ast::Ident> {
     match part {
@@ -250,11 +256,13 @@ pub fn row_fields(stored: &str) -> Vec<String> {
     names
 }
 
-/// As [`with_column_renamed`], for the condition of a trigger, which qualifies columns with OLD or NEW.
-pub fn with_field_renamed(stored: &str, from: &str, to: &str) -> String {
+/// As [`with_columns`], for the condition of a trigger, which qualifies columns with OLD or NEW.
+pub fn with_row_fields(stored: &str, new_name: &dyn Fn(&str) -> Option<String>) -> String {
     rewritten(stored, &mut |part| {
-        if let Some(column) = row_field(part).filter(|column| fold(column) == from) {
-            *column = ast::Ident::new(quote_ident(to));
+        if let Some(column) = row_field(part)
+            && let Some(new) = new_name(&fold(column))
+        {
+            *column = ast::Ident::new(quote_ident(&new));
         }
     })
 }
@@ -267,20 +275,60 @@ pub fn has_subquery(stored: &str) -> bool {
     found
 }
 
-/// With the string constant or the function name at a position of the text, from 1, replaced where `other` has one.
-pub fn with_constants(stored: &str, other: &dyn Fn(u32) -> Option<String>) -> String {
+/// With the string constant, function name or field name at a position of the text, from 1, replaced where
+/// `replacement` has one. Names are SQL text.
+pub fn with_replacements(stored: &str, replacement: &dyn Fn(u32) -> Option<String>) -> String {
+    with_casts_and_replacements(stored, &|_, _| None, replacement)
+}
+
+/// As [`with_replacements`]. `cast` gets the position of a call and the index of an argument, and gives the name of the
+/// type to cast that argument to.
+pub fn with_casts_and_replacements(
+    stored: &str,
+    cast: &dyn Fn(u32, usize) -> Option<String>,
+    replacement: &dyn Fn(u32) -> Option<String>,
+) -> String {
     let positions = Positions::new(stored);
-    rewritten(stored, &mut |part| {
-        if let ast::Expr::Value(literal) | ast::Expr::TypedString(ast::TypedString { value: literal, .. }) = part
-            && let Some(text) = positions.at(literal.span.start).and_then(other)
-        {
-            literal.value = ast::Value::SingleQuotedString(text);
-        } else if let ast::Expr::Function(call) = part
-            && let Some(name) = call.name.0.first().and_then(|first| other(positions.at(first.as_ident()?.span.start)?))
-        {
-            call.name = vec![ast::Ident::new(name)].into();
+    let at = |name: &ast::Ident| positions.at(name.span.start);
+    rewritten(stored, &mut |part| match part {
+        ast::Expr::Value(literal) | ast::Expr::TypedString(ast::TypedString { value: literal, .. }) => {
+            if let Some(text) = positions.at(literal.span.start).and_then(replacement) {
+                literal.value = ast::Value::SingleQuotedString(text);
+            }
         }
+        ast::Expr::CompoundFieldAccess { access_chain, .. } => {
+            for access in access_chain {
+                if let ast::AccessExpr::Dot(ast::Expr::Identifier(field)) = access
+                    && let Some(name) = at(field).and_then(replacement)
+                {
+                    *field = ast::Ident::new(name);
+                }
+            }
+        }
+        ast::Expr::Function(call) => {
+            let Some(position) = call.name.0.first().and_then(|first| at(first.as_ident()?)) else { return };
+            if let Some(name) = replacement(position) {
+                call.name = vec![ast::Ident::new(name)].into();
+            }
+            if let FunctionArguments::List(list) = &mut call.args {
+                for (index, argument) in list.args.iter_mut().enumerate() {
+                    cast(position, index).into_iter().for_each(|ty| cast_argument(argument, ty));
+                }
+            }
+        }
+        _ => {}
     })
+}
+
+fn cast_argument(argument: &mut FunctionArg, ty: String) {
+    let (FunctionArg::Unnamed(value)
+    | FunctionArg::Named { arg: value, .. }
+    | FunctionArg::ExprNamed { arg: value, .. }) = argument;
+    if let FunctionArgExpr::Expr(value) = value {
+        let expr = Box::new(std::mem::replace(value, ast::Expr::value(ast::Value::Null)));
+        let data_type = ast::DataType::Custom(vec![ast::Ident::new(ty)].into(), Vec::new());
+        *value = ast::Expr::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None };
+    }
 }
 
 /// What the column of an index over it is called.
@@ -451,8 +499,8 @@ mod tests {
             let length = rng.random_range(1..6);
             let name: String =
                 (0..length).filter_map(|_| ['a', 'B', '\'', '"', '.', ' ', '\\', 'ä'].choose(&mut rng)).collect();
-            let check = with_column_renamed("x > y AND 'x''''' <> x", None, "x", &name);
-            let check = with_column_renamed(&check, None, "y", "z");
+            let check = with_columns("x > y AND 'x''''' <> x", None, &mut |old| (old == "x").then(|| name.clone()));
+            let check = with_columns(&check, None, &mut |old| (old == "y").then(|| "z".to_owned()));
             assert_eq!(columns(&check, None), [name.as_str(), "z"], "{check}");
             assert_eq!(relations(&next_value_of("public", &name)), [("public".to_owned(), name.clone())]);
             let default = with_relations("nextval('s') + currval('public.s'::regclass)", |_| {

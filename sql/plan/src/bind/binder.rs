@@ -12,6 +12,7 @@ use super::chains::ChainDepth;
 use super::expressions::collation::Collation;
 use super::expressions::conjunct_order::move_safe_first;
 use super::expressions::domains::{Declaration, ParameterDomains};
+use super::expressions::records::RowLiterals;
 use super::level::Level;
 use super::name_scope::{Clause, NameScope};
 use super::names::{NameLookups, as_table};
@@ -20,6 +21,7 @@ use super::queries::untyped::UntypedColumns;
 use super::queries::with::WithQuery;
 use super::queries::with::materialization::InlinedCopies;
 use super::similar::column_hint;
+use super::stored::references::Reference;
 use super::variables::{UsedRelation, UsedVariable, Variables};
 use super::views::ViewState;
 use crate::cast::{CastContext, resolve_cast};
@@ -27,6 +29,7 @@ use crate::catalog::{Catalog, Routine, Sequence, Table, user_type_of};
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
+use crate::format::FormatSettings;
 use crate::logical::corrections::is_read_alike;
 use crate::logical::cte::MaterializedCte;
 use crate::logical::expression::Expr;
@@ -144,6 +147,11 @@ pub struct Binder<'a> {
     pub(crate) recursions: usize,
     /// If they are asked for: literals that depend on the session, by their places, as it reads them.
     pub(crate) readings: Option<Vec<(u32, Value)>>,
+    /// Along with `readings`: the calls and field selections of the text, by their places.
+    pub(crate) references: Vec<(u32, Reference)>,
+    pub(crate) row_literals: Vec<RowLiterals>,
+    /// The settings under which a prepared statement read its literals, if the session's differ now.
+    pub(crate) literal_format: Option<&'a FormatSettings>,
     /// The text comes from the catalog, so an earlier release may have written it.
     pub(crate) binds_stored_text: bool,
     /// The query is that of a new materialized view, and must mean what its stored text will.
@@ -203,6 +211,9 @@ impl<'a> Binder<'a> {
             has_retyped_parameters: false,
             recursions: 0,
             readings: None,
+            references: Vec::new(),
+            row_literals: Vec::new(),
+            literal_format: None,
             binds_stored_text: false,
             fills_materialized_view: false,
             operand_collation: Collation::default(),
@@ -405,6 +416,7 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// 42846 if there is no such cast; what reading a literal reports.
     pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
+        self.read_row_literals(&typed, target)?;
         let keeps_type = typed.ty == *target;
         let converted = self.convert(typed, target, context)?;
         if keeps_type { Ok(converted) } else { self.with_checked_fields(converted, target) }
@@ -420,6 +432,8 @@ impl<'a> Binder<'a> {
                 Expr::Constant(Value::Null) => return Ok(expr),
                 Expr::Constant(value) => {
                     let cast = resolve_cast(&Type::Unknown, target, context)?;
+                    let is_ambiguous = || !is_unambiguous(&cast, &Expr::Constant(value.clone()));
+                    let value = self.as_prepared(&value, target).filter(|_| is_ambiguous()).unwrap_or(value);
                     let read = match cast.apply(self.context, value.clone()) {
                         // Refusing a stored literal that its release accepted would stop all writes to the table.
                         Err(error) if self.binds_stored_text => {

@@ -1,5 +1,7 @@
 //! Binds the expressions that the catalog stores, and prepares new ones for storing.
 
+pub(crate) mod references;
+
 mod compatibility;
 mod definitions;
 
@@ -61,7 +63,7 @@ impl<'a> Binder<'a> {
                 .find(|(at, _)| *at == place)
                 .map(|(_, value)| to_text(value, &FormatSettings::default()))
         };
-        Ok(self.with_stored_names(&stored::with_constants(text, &reading)))
+        Ok(self.with_stored_names(&stored::with_replacements(text, &reading)))
     }
 
     /// Binds stored text, in a binder from [`Binder::over`].

@@ -64,7 +64,7 @@ impl Editor<'_> {
         let mut types = affected.iter().filter_map(|id| before.type_definition(*id));
         types.try_for_each(|definition| check_size(size(&definition.value_type(), changed)))?;
         self.save(shape)?;
-        self.follow_new_names(&before, [id])?;
+        self.follow_changes(&before, [id])?;
         self.renew_dependents(id)?;
 
         // An SQL-standard body names attributes in its text, and must keep its meaning.

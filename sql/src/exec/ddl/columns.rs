@@ -1,7 +1,7 @@
 //! Adding and changing columns.
 
 use super::Editor;
-use super::names::{refuse_hidden_row, unqualify_columns};
+use super::names::spell_out_row;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
@@ -10,7 +10,6 @@ use crate::exec::old_rows::contains_nulls;
 use crate::exec::row_limits;
 use crate::format::{FormatSettings, encode_text};
 use crate::parse::ddl::{ColumnChange, ColumnDefinition, Filling, Generated, SequenceOptions};
-use crate::parse::stored;
 
 fn column_error(code: SqlState, table: &Table, column: &str, what: &str) -> Error {
     Error::new(code, format!("column \"{column}\" of relation \"{}\" {what}", table.name))
@@ -75,9 +74,7 @@ impl Editor<'_> {
         let mut table = self.table(id);
         let position = table.columns.len();
         if table.row_name() == Some(&definition.name) {
-            refuse_hidden_row(&table, &definition.name)?;
-            // Earlier releases stored `(t).a`, which would come to mean a field of the new column.
-            unqualify_columns(&mut table, Some(&definition.name));
+            spell_out_row(&mut table);
         }
         match self.append_column(&mut table, definition) {
             Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_COLUMN => {
@@ -128,18 +125,9 @@ impl Editor<'_> {
             }
             ColumnChange::Rename(to) => {
                 column.name.clone_from(to);
-                refuse_hidden_row(&old, to)?;
-                self.refuse_stale_field(id, name)?;
-                // In a trigger's condition, only a name after OLD or NEW is a column.
-                let mut triggers = std::mem::take(&mut table.triggers);
-                table
-                    .expressions_mut()
-                    .for_each(|text| *text = stored::with_column_renamed(text, old.row_name(), name, to));
-                triggers
-                    .iter_mut()
-                    .filter_map(|trigger| trigger.condition.as_mut())
-                    .for_each(|text| *text = stored::with_field_renamed(text, name, to));
-                table.triggers = triggers;
+                let before = self.catalog();
+                self.save(table)?;
+                return self.follow_changes(&before, [id]);
             }
             ColumnChange::Default(_) | ColumnChange::NotNull(false) if was.is_identity() => {
                 return Err(column_error(SqlState::SYNTAX_ERROR, &old, name, "is an identity column"));

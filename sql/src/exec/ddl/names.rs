@@ -1,14 +1,14 @@
 //! Names of relations and constraints: finding them, making them up as PostgreSQL does, and changing them.
 
+mod stored_expressions;
+
 use super::Editor;
-use super::user_types::with_dependents;
 use crate::bind::names::no_table;
-use crate::catalog::{Catalog, Constraint, Description, Object, Role, SchemaName, Table, no_schema};
+use crate::catalog::{Constraint, ExpressionKind, Role, SchemaName, Table, no_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Change, RelationKind};
 use crate::parse::privileges::Owned;
-use crate::parse::type_references::{Name, with_names};
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
 use crate::virtual_tables::{Resolved, VirtualTable, resolve};
 
@@ -25,49 +25,12 @@ pub(super) fn admit_constraint(table: &Table, name: &str) -> Result<(), Error> {
     if table.constraint(name).is_some() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
 }
 
-/// Visits the expressions that name a table's columns as queries do. The conditions of triggers use OLD and NEW.
-fn for_each_over_row(table: &mut Table, visit: impl FnMut(&mut String)) {
-    let triggers = std::mem::take(&mut table.triggers);
-    table.expressions_mut().for_each(visit);
-    table.triggers = triggers;
-}
-
-/// Removes the table's name before columns, where an earlier release has stored it.
-pub(super) fn unqualify_columns(table: &mut Table, row: Option<&str>) {
-    for_each_over_row(table, |text| *text = stored::unqualified(text, row));
-}
-
-/// Whether an expression uses the whole row by the table's name alone.
-fn uses_row_name(table: &Table) -> bool {
-    let Some(row) = table.row_name() else { return false };
-    let mut found = false;
-    for_each_over_row(&mut table.clone(), |text| found |= table.columns_in(text).iter().any(|name| name == row));
-    found
-}
-
-fn hidden_row() -> Error {
-    Error::unsupported(
-        "a column with the name of its table, in a table whose expressions use the whole row,",
-        "Choose another name, or drop those constraints and indexes first.",
-    )
-}
-
-/// 0A000 if a column of this name would take the place of the whole row in an expression.
-pub(super) fn refuse_hidden_row(table: &Table, column: &str) -> Result<(), Error> {
-    if table.name == column && uses_row_name(table) { Err(hidden_row()) } else { Ok(()) }
-}
-
-/// Rewrites the expressions of a table that has another name or schema than it had in `was`.
-fn follow_own_name(table: &mut Table, was: &Table) -> Result<(), Error> {
-    if table.row_name().is_none() && uses_row_name(was) {
-        return Err(hidden_row());
+/// Rewrites the expressions of a table that is about to get a column of its own name, which will hide the whole row.
+pub(super) fn spell_out_row(table: &mut Table) {
+    let name = table.name.clone();
+    for (_, text) in table.expressions_mut().filter(|(kind, _)| *kind != ExpressionKind::TriggerCondition) {
+        *text = stored::with_row_of(text, Some(&name), &name, true);
     }
-    let (row, name) = (was.row_name(), table.name.clone());
-    for_each_over_row(table, |text| {
-        let renamed = stored::with_columns(text, row, &mut |found| (row == Some(found)).then(|| name.clone()));
-        *text = stored::with_wildcards_of(&renamed, &name);
-    });
-    Ok(())
 }
 
 impl Editor<'_> {
@@ -115,32 +78,6 @@ impl Editor<'_> {
             return Ok(());
         };
         self.find(name).map_or(Ok(()), |found| of_kind(kind, name, found).map(drop))
-    }
-
-    /// 0A000 if a stored expression selects this column from the result of a function that returns the table's rows.
-    /// Such text does not tell which type a field belongs to, so it cannot follow a new name.
-    pub(super) fn refuse_stale_field(&self, id: u32, column: &str) -> Result<(), Error> {
-        let catalog = &self.context.catalog;
-        let functions = catalog
-            .dependent_objects(id)
-            .filter_map(|object| catalog.routine(object.id()))
-            .filter(|it| it.result.definition(catalog).is_some_and(|result| result.object.id() == id));
-        for caller in functions.flat_map(|function| catalog.dependent_objects(function.id)) {
-            let selects = |text: &str| stored::selects_from_call(text, column);
-            let is_stale = match caller {
-                Object::Routine(routine) => {
-                    routine.parameters.iter().filter_map(|it| it.default.as_deref()).any(selects)
-                }
-                other => other.shape().cloned().is_some_and(|mut shape| shape.expressions_mut().any(|it| selects(it))),
-            };
-            if is_stale {
-                return Err(Error::unsupported(
-                    format_args!("renaming a column that \"{}\" selects from the result of a function", caller.name()),
-                    "Drop the expression that selects it, and create it again afterwards.",
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// Whether no relation in the schema has this name; if one has, that is 42P07 but for IF NOT EXISTS.
@@ -203,48 +140,7 @@ impl Editor<'_> {
         } else {
             self.edit_sequence(id, |sequence| sequence.name = to.to_owned());
         }
-        self.follow_new_names(&before, [id])
-    }
-
-    /// Updates the stored expressions and column types that refer to objects which changed since `before`.
-    pub(super) fn follow_new_names(
-        &mut self,
-        before: &Catalog,
-        renamed: impl IntoIterator<Item = u32>,
-    ) -> Result<(), Error> {
-        let renamed = Vec::from_iter(renamed);
-        self.follow_routine_names(before, &renamed)?;
-        let after = self.catalog();
-        let new_name = |Name { is_function, schema, name }: Name<'_>| {
-            let old = before.stored_type(schema, name).filter(|_| !is_function)?;
-            Some(after.type_by_oid(old.oid())?.stored_name()).filter(|new| *new != old.stored_name())
-        };
-        let follow = |text: &mut String| {
-            *text = stored::with_relations(text, |literal| after.stored_name(before.stored_relation(literal)?));
-            *text = with_names(text, new_name);
-        };
-        let affected = with_dependents(before, renamed);
-        for old in affected.iter().filter_map(|id| after.routine(*id)) {
-            let mut routine = Box::new((**old).clone());
-            routine.parameters.iter_mut().filter_map(|parameter| parameter.default.as_mut()).for_each(follow);
-            if *routine != **old {
-                self.store(Description::Routine(routine));
-            }
-        }
-        for old in affected.into_iter().filter_map(|id| after.object(id)?.shape()) {
-            let mut table = Table::clone(old);
-            table.expressions_mut().for_each(follow);
-            if let Some(was) =
-                before.table_by_id(table.id).filter(|it| (&it.name, &it.schema) != (&old.name, &old.schema))
-            {
-                follow_own_name(&mut table, was)?;
-            }
-            table.refresh_types(&after);
-            if table != *old {
-                self.save(table)?;
-            }
-        }
-        Ok(())
+        self.follow_changes(&before, [id])
     }
 
     pub(super) fn rename_index(&mut self, oid: u32, to: &str) -> Result<(), Error> {
@@ -259,7 +155,7 @@ impl Editor<'_> {
             let own = table.indexes.iter_mut().filter(|index| index.id == oid).map(|index| &mut index.name);
             of_key.chain(own).for_each(|name| *name = to.to_owned());
         })?;
-        self.follow_new_names(&catalog, [table.id])
+        self.follow_changes(&catalog, [table.id])
     }
 
     pub(super) fn rename_constraint(&mut self, id: u32, from: &str, to: &str) -> Result<(), Error> {

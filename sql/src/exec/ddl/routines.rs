@@ -2,7 +2,6 @@
 
 mod bodies;
 mod create;
-mod stored_calls;
 
 use std::sync::Arc;
 
@@ -237,7 +236,7 @@ impl Editor<'_> {
             ));
         }
         self.store(Description::Routine(Box::new(new)));
-        if is_moved { self.follow_new_names(&before, [old.id]) } else { self.renew_dependents(old.id) }
+        if is_moved { self.follow_changes(&before, [old.id]) } else { self.renew_dependents(old.id) }
     }
 
     async fn drop_routines(&mut self, names: &[RoutineName], if_exists: bool, cascade: bool) -> Result<(), Error> {

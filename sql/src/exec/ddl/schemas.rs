@@ -164,7 +164,7 @@ impl Editor<'_> {
         self.admit_schema_name(to)?;
         self.edit_schema(id, |schema| schema.name = to.into())?;
         self.edit_contents(id, Some(&SchemaName { id, name: to.into() }))?;
-        self.follow_new_names(&before, before.dependent_objects(id).map(Object::id))
+        self.follow_changes(&before, before.dependent_objects(id).map(Object::id))
     }
 
     pub(super) async fn drop_schemas(&mut self, names: &[String], if_exists: bool, cascade: bool) -> Result<(), Error> {
@@ -223,7 +223,7 @@ impl Editor<'_> {
         }
         before.table_by_id(id).map(|table| self.admit_type_name(&schema, &table.name)).transpose()?;
         moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.place_in(object, &schema))?;
-        self.follow_new_names(&before, moved.iter().copied())
+        self.follow_changes(&before, moved.iter().copied())
     }
 }
 

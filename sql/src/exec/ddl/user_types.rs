@@ -184,7 +184,7 @@ impl Editor<'_> {
             TypeAction::Attributes(changes) => return self.alter_attributes(&old, changes),
             TypeAction::Domain(change) => return self.alter_domain(*id, change).await,
         }
-        self.follow_new_names(&before, [*id])?;
+        self.follow_changes(&before, [*id])?;
         if matches!(action, TypeAction::Labels(LabelChange::Rename { .. })) {
             self.follow_labels_in_routines(&before, *id)?;
         }
@@ -193,7 +193,7 @@ impl Editor<'_> {
 
     /// Whether the labels changed.
     fn change_labels(&mut self, old: &TypeDefinition, change: &LabelChange) -> Result<bool, Error> {
-        let (before, mut new) = (self.context.clone(), old.clone());
+        let (before, mut new) = (self.catalog(), old.clone());
         let TypeKind::Enum(labels) = &mut new.kind else {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{} is not an enum", old.shape.name)));
         };
@@ -216,17 +216,15 @@ impl Editor<'_> {
                 labels.rename(from, to)?;
                 self.store(Description::Type(new));
                 let after = self.catalog();
-                for id in with_dependents(&before.catalog, [old.shape.id]).into_iter().filter(|id| *id != old.shape.id)
-                {
+                for id in with_dependents(&before, [old.shape.id]).into_iter().filter(|id| *id != old.shape.id) {
                     if after.routine(id).is_some() {
                         continue;
                     }
                     let mut shape = self.table(id);
-                    before.binder().rewrite_literals(&mut shape, &after)?;
                     let conditions = shape.policies.iter_mut().flat_map(|it| it.using.iter_mut().chain(&mut it.check));
-                    conditions.for_each(|condition| condition.names.follow_labels(&before.catalog, &after));
+                    conditions.for_each(|condition| condition.names.follow_labels(&before, &after));
                     if let Some(view) = &mut shape.view {
-                        Arc::make_mut(&mut Arc::make_mut(view).names).follow_labels(&before.catalog, &after);
+                        Arc::make_mut(&mut Arc::make_mut(view).names).follow_labels(&before, &after);
                     }
                     self.save(shape)?;
                 }

@@ -8,12 +8,28 @@ use crate::bind::binder::{Binder, Typed};
 use crate::cast::CastContext;
 use crate::corrections::Semantics;
 use crate::error::Error;
-use crate::format::{FormatSettings, decode_text, parse_interval_fields};
+use crate::format::{FormatSettings, IntervalStyle, decode_text, parse_interval_fields, to_text};
 use crate::logical::expression::Expr;
-use crate::types::{Extended, IntervalFields, Type};
+use crate::types::{Category, Extended, IntervalFields, Type};
 use crate::value::{Array, Numeric, Value};
 
 impl Binder<'_> {
+    /// A date or time literal of a prepared statement, written so that the session reads it as it did at PREPARE.
+    /// Words such as `now` keep following the clock.
+    pub(crate) fn as_prepared(&self, literal: &Value, ty: &Type) -> Option<Value> {
+        let (format, text) = (self.literal_format.filter(|_| !self.binds_stored_text)?, literal.as_str()?);
+        let is_time =
+            matches!(ty.element().unwrap_or(ty).category(), Category::DateTime | Category::Timespan | Category::Range);
+        let folded = text.to_ascii_lowercase();
+        if !is_time || ["now", "today", "tomorrow", "yesterday"].iter().any(|word| folded.contains(word)) {
+            return None;
+        }
+        let value = decode_text(text, ty, format).ok()?;
+        // The ISO form of an interval is the only one that every `IntervalStyle` reads alike.
+        let portable = FormatSettings { interval_style: IntervalStyle::Iso8601, ..FormatSettings::default() };
+        Some(Value::text(to_text(&value, &portable)))
+    }
+
     /// A literal, or a parameter.
     pub(crate) fn literal(&mut self, value: &ast::Value) -> Result<Typed, Error> {
         Ok(match value {

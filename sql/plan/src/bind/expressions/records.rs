@@ -10,6 +10,8 @@ use super::operators::unnested;
 use super::user_types::row_type;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::level::{Level, Relation, RelationColumn};
+use crate::bind::stored::references::Reference;
+use crate::cast::CastContext;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::functions::{ROW_CONSTRUCTOR, field_selector, is_function, row_constructor};
@@ -21,6 +23,16 @@ use crate::value::Value;
 
 /// The most fields of a row constructor, as in PostgreSQL.
 const MAX_FIELDS: usize = 1664;
+
+/// The untyped literals of a row constructor, in text that is to be stored. They are bound as text, and show their
+/// meaning only when the row is converted.
+pub(crate) struct RowLiterals {
+    /// The place of the first one. With `ty`, it identifies the row.
+    at: u32,
+    ty: Type,
+    /// Each with the ordinal of its field. A nested row counts as one.
+    literals: Vec<(usize, Typed)>,
+}
 
 /// The items of `(a, b)` or `ROW(a, b)`; `None` for any other expression.
 pub(crate) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {
@@ -168,8 +180,11 @@ impl Binder<'_> {
 
     /// A row constructor as a value.
     pub(crate) fn row(&mut self, items: &[ast::Expr]) -> Result<Typed, Error> {
-        let (mut fields, mut values) = (Vec::new(), Vec::new());
+        let (mut fields, mut values, mut literals) = (Vec::new(), Vec::new(), Vec::new());
         for (n, value) in (1..).zip(self.row_values(items)?) {
+            if self.readings.is_some() && value.at.is_some() && (value.ty == Type::Unknown || value.ty.is_record()) {
+                literals.push((values.len(), value.clone()));
+            }
             let value = self.settle(value)?;
             fields.push(Field::new(format!("f{n}"), value.ty));
             values.push(value.expr);
@@ -178,7 +193,22 @@ impl Binder<'_> {
             let message = format!("ROW expressions can have at most {MAX_FIELDS} entries");
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
         }
-        Ok(construct(Type::record(fields), values))
+        let at = literals.first().and_then(|(_, first)| first.at);
+        let row = Typed { at, ..construct(Type::record(fields), values) };
+        self.row_literals.extend(at.map(|at| RowLiterals { at, ty: row.ty.clone(), literals }));
+        Ok(row)
+    }
+
+    /// Records the values that the literals of a row constructor get when it is converted to `target`.
+    pub(crate) fn read_row_literals(&mut self, row: &Typed, target: &Type) -> Result<(), Error> {
+        let found = self.row_literals.iter().rposition(|it| Some(it.at) == row.at && it.ty == row.ty);
+        let (Some(index), Some(fields)) = (found, target.fields()) else { return Ok(()) };
+        for (ordinal, literal) in self.row_literals.remove(index).literals {
+            if let Some(field) = fields.get(ordinal) {
+                self.coerce(literal, &field.ty, CastContext::Explicit)?;
+            }
+        }
+        Ok(())
     }
 
     /// The names and values that `(record).*` or `relation.*` expands to.
@@ -216,7 +246,10 @@ impl Binder<'_> {
             self.lengthen_chain(1)?;
             value = match run {
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] if name.value == ALL_FIELDS => value,
-                [AccessExpr::Dot(ast::Expr::Identifier(name))] => self.field_named(value, &fold(name))?,
+                [AccessExpr::Dot(ast::Expr::Identifier(name))] => {
+                    self.note_reference(self.place_of(name), || Reference::Field(value.ty.oid(), fold(name)));
+                    self.field_named(value, &fold(name))?
+                }
                 [AccessExpr::Dot(other)] => return Err(Error::syntax(format!("syntax error at or near \"{other}\""))),
                 _ => {
                     let subscripts = run.iter().filter_map(|access| match access {

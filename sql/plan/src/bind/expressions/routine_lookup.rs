@@ -11,6 +11,7 @@ use super::domains::Declaration;
 use super::text_results::or_with_text_results;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::name_scope::Clause;
+use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, Routine, RoutineParameter, SignatureType};
@@ -94,6 +95,14 @@ fn declared(ty: &SignatureType, catalog: &Catalog) -> Result<(Declared, Option<u
 fn passed(routine: &Routine, kind: RoutineKind) -> Vec<&RoutineParameter> {
     let has_placeholder = |mode| kind == RoutineKind::Procedure && mode == ParameterMode::Out;
     routine.parameters.iter().filter(|it| it.mode.is_input() || has_placeholder(it.mode)).collect()
+}
+
+/// The OID of the type or domain that makes `argument` match its parameter exactly; `None` if it does, or if the
+/// parameter is polymorphic.
+fn exact_type(parameter: &Declared, domain: Option<u32>, argument: &Typed) -> Option<u32> {
+    let Declared::Exact(ty) = parameter else { return None };
+    let is_exact = argument.ty.same_base(ty) && argument.declaration.domain() == domain;
+    (!is_exact).then(|| domain.unwrap_or(ty.oid()))
 }
 
 /// A polymorphic type as the arguments determine it.
@@ -301,6 +310,13 @@ impl Binder<'_> {
                 if name.schema.is_none() {
                     self.found_on_path(name.position, &routine.schema.name);
                 }
+                self.note_reference(name.position, || {
+                    let own = passed(routine, kind);
+                    let casts = arguments.iter().zip(&given.values).map(|((at, ty), value)| {
+                        exact_type(ty, own[*at].ty.resolved(catalog).and_then(|(_, domain)| domain), value)
+                    });
+                    Reference::Call(routine.id, casts.collect())
+                });
                 let values = arguments.into_iter().zip(given.values).map(|((at, ty), value)| (at, ty, value));
                 self.bind_routine(routine, values.collect(), is_spread).map(Resolution::Routine)
             }

@@ -4,19 +4,15 @@ use sqlparser::ast;
 
 use super::domains::Declaration;
 use crate::bind::binder::{Binder, Typed};
-use crate::bind::level::Level;
-use crate::bind::name_scope::Clause;
-use crate::bind::writes::triggers::trigger_level;
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, CatalogType, Object, Routine, Table, no_schema, text_in_new_version, user_type_of};
+use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema};
 use crate::error::{Error, SqlState};
 use crate::extended::reg::NamedOid;
 use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
-use crate::parse::ddl::Indexed;
+use crate::parse::fold;
 use crate::parse::qualified::check_parts;
 use crate::parse::type_references::{Name, name_of, type_or_reference, type_start, with_names};
-use crate::parse::{Positions, fold, stored};
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
@@ -191,60 +187,5 @@ impl<'a> Binder<'a> {
                 self.catalog.find_type(&self.context.search_path().ok()?, schema, name, &mut Vec::new()).ok()?;
             Some(if found.is_array { found.stored_name() + "[]" } else { found.stored_name() })
         })
-    }
-
-    /// Rewrites the literals of user-defined types in a table's stored expressions, so that they mean the same values
-    /// in the catalog `after`.
-    ///
-    /// # Errors
-    /// Any error from binding the stored expressions.
-    pub fn rewrite_literals(&self, table: &mut Table, after: &Catalog) -> Result<(), Error> {
-        let old = table.clone();
-        let of_table = || self.over(&old, Clause::Check).level;
-        let rewrite = |text: &mut String, ty: Option<&Type>, level| self.rewrite_labels(text, ty, level, after);
-        for column in &mut table.columns {
-            column.default.iter_mut().try_for_each(|text| rewrite(text, Some(&column.ty), of_table()))?;
-        }
-        for index in &mut table.indexes {
-            for key in &mut index.keys {
-                if let Indexed::Expression(text) = &mut key.indexed {
-                    rewrite(text, None, of_table())?;
-                }
-            }
-            index.predicate.iter_mut().try_for_each(|text| rewrite(text, None, of_table()))?;
-        }
-        for text in table.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
-            rewrite(text, None, trigger_level(&old))?;
-        }
-        table.checks.iter_mut().try_for_each(|check| rewrite(&mut check.expression, None, of_table()))
-    }
-
-    /// As [`Binder::rewrite_literals`], for the defaults of a routine's parameters.
-    ///
-    /// # Errors
-    /// Any error from binding them.
-    pub fn rewrite_default_literals(&self, routine: &mut Routine, after: &Catalog) -> Result<(), Error> {
-        for parameter in &mut routine.parameters {
-            let Some(text) = &mut parameter.default else { continue };
-            let ty = parameter.ty.resolved(self.catalog).map(|(ty, _)| ty);
-            self.rewrite_labels(text, ty.as_ref(), Level::new(None, Clause::Default), after)?;
-        }
-        Ok(())
-    }
-
-    fn rewrite_labels(&self, text: &mut String, ty: Option<&Type>, level: Level, after: &Catalog) -> Result<(), Error> {
-        let positions = Positions::new(text);
-        let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
-        binder.level = level;
-        (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
-        let typed = binder.stored(text)?;
-        ty.map(|ty| binder.coerce(typed, ty, CastContext::Assignment)).transpose()?;
-        let readings = binder.readings.unwrap_or_default();
-        *text = stored::with_constants(text, &|place| {
-            let (_, value) = readings.iter().find(|(at, _)| *at == place)?;
-            let ty = user_type_of(value)?;
-            text_in_new_version(value, &ty, &after.current_type(&ty))
-        });
-        Ok(())
     }
 }

@@ -11,36 +11,58 @@ use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::types::Type;
 
-/// The ordinals of the columns, each with the index of its parameter if it is one.
-pub(crate) type UntypedColumns = BTreeMap<usize, Option<usize>>;
+/// The columns by their ordinals.
+pub(crate) type UntypedColumns = BTreeMap<usize, Untyped>;
+
+/// The value of an untyped column.
+pub(crate) enum Untyped {
+    Literal(Box<Typed>),
+    /// With its index.
+    Parameter(usize),
+}
+
+impl Untyped {
+    fn parameter(&self) -> Option<usize> {
+        if let Untyped::Parameter(n) = self { Some(*n) } else { None }
+    }
+}
 
 impl Binder<'_> {
     /// Adds an output column to `untyped` if nothing but the select list has given it a type.
     pub(crate) fn note_untyped(&self, value: &Typed, ordinal: usize, untyped: &mut UntypedColumns) {
-        let parameter = match value.expr {
-            Expr::Constant(_) if value.ty == Type::Unknown => None,
-            Expr::Parameter(n) if self.parameters.get(n) == Some(&None) => Some(n),
-            Expr::Parameter(n) if untyped.values().any(|earlier| *earlier == Some(n)) => Some(n),
+        let column = match value.expr {
+            Expr::Constant(_) if value.ty == Type::Unknown => Untyped::Literal(Box::new(value.clone())),
+            Expr::Parameter(n) if self.parameters.get(n) == Some(&None) => Untyped::Parameter(n),
+            Expr::Parameter(n) if untyped.values().any(|it| it.parameter() == Some(n)) => Untyped::Parameter(n),
             _ => return,
         };
-        untyped.insert(ordinal, parameter);
+        untyped.insert(ordinal, column);
     }
 
     /// The untyped columns of the arm that was bound last. Their parameters are without a type again.
     pub(crate) fn take_untyped(&mut self) -> UntypedColumns {
         let untyped = std::mem::take(&mut self.untyped);
-        for n in untyped.values().flatten() {
-            self.parameters[*n] = None;
+        for n in untyped.values().filter_map(Untyped::parameter) {
+            self.parameters[n] = None;
         }
         untyped
     }
 
     /// Gives the parameters among those columns the `types` of the set operation, unless the other arm has typed them.
+    /// In text that is to be stored, it also records the values of the literals.
     pub(crate) fn type_untyped(&mut self, untyped: &UntypedColumns, types: &[Type]) -> Result<(), Error> {
-        for (ordinal, n) in untyped.iter().filter_map(|(ordinal, n)| Some((*ordinal, (*n)?))) {
-            let ty = types.get(ordinal).unwrap_or(&Type::Text);
-            self.coerce(Typed::new(Expr::Parameter(n), Type::Unknown), ty, CastContext::Explicit)?;
-            self.has_retyped_parameters |= self.parameters[n] != Some(Type::Text);
+        for (ordinal, column) in untyped {
+            let ty = types.get(*ordinal).unwrap_or(&Type::Text);
+            match column {
+                Untyped::Parameter(n) => {
+                    self.coerce(Typed::new(Expr::Parameter(*n), Type::Unknown), ty, CastContext::Explicit)?;
+                    self.has_retyped_parameters |= self.parameters[*n] != Some(Type::Text);
+                }
+                Untyped::Literal(literal) if self.readings.is_some() => {
+                    self.coerce(Typed::clone(literal), ty, CastContext::Implicit)?;
+                }
+                Untyped::Literal(_) => {}
+            }
         }
         Ok(())
     }

@@ -85,16 +85,6 @@ impl Binder<'_> {
         Ok((stored, uses))
     }
 
-    /// The objects that the stored default of a parameter uses now.
-    ///
-    /// # Errors
-    /// The errors of binding.
-    pub fn parameter_default_uses(&self, text: &str) -> Result<Vec<Address>, Error> {
-        let mut binder = self.over(&Table::new(0, ""), Clause::Default);
-        binder.stored(text)?;
-        Ok(binder.uses())
-    }
-
     /// Binds WHEN over the relations OLD (0) and NEW (1). `level.used` then lists the columns of the row that it needs.
     ///
     /// # Errors

@@ -139,7 +139,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Rewrites the literals in defaults and bodies after a label of the enum `id` has been renamed.
+    /// Rewrites the literals in bodies after a label of the enum `id` has been renamed.
     pub(in crate::exec::ddl) fn follow_labels_in_routines(
         &mut self,
         before: &Arc<Catalog>,
@@ -150,9 +150,11 @@ impl Editor<'_> {
         let users = with_dependents(before, with_dependents(before, [id]));
         for old in users.iter().filter_map(|id| after.routine(*id)) {
             let mut new = Routine::clone(old);
-            if_valid(earlier.binder().rewrite_default_literals(&mut new, &after))?;
             if !matches!(old.body, RoutineBody::Text(_))
-                && let Some(body) = if_valid(Definition::new(old, before, &earlier).body_with_labels_of(&after))?
+                && let Some(body) = if_valid(
+                    Definition::new(before.routine(old.id).unwrap_or(old), before, &earlier)
+                        .body_with_labels_of(&after),
+                )?
             {
                 new.body = body;
             }
@@ -160,7 +162,7 @@ impl Editor<'_> {
                 self.store(Description::Routine(Box::new(new)));
             }
         }
-        // Only now do all defaults fit. The target of ON CONFLICT is bound apart, so its literals were not found.
+        // The target of ON CONFLICT is bound apart, so its literals were not found.
         let rewritten = self.catalog();
         for id in users {
             if let (Some(old), Some(new)) = (before.routine(id), rewritten.routine(id))

@@ -154,8 +154,11 @@ impl Editor<'_> {
             }
         }
         // The body may call the routine itself.
+        let before = self.catalog();
         self.store(Description::Routine(Box::new(routine.clone())));
-        self.refuse_captured_calls(&routine)?;
+        if before.routines_in(routine.schema.id, &routine.name).any(|other| other.id != routine.id) {
+            self.follow_changes(&before, [routine.id])?;
+        }
         self.validate_body(&mut routine)?;
         self.renew_dependents(routine.id)
     }

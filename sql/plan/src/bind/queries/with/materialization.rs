@@ -13,7 +13,6 @@ use crate::bind::binder::Binder;
 use crate::logical::cte::{CteHeader, CteId, CteScan, LocalCte, MaterializedCte};
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
-use crate::logical::routine_call::Calls;
 use crate::parse::{Statement, fold};
 
 /// A chain of inlined CTEs is cut where it nests more operators than this. Plans are copied and dropped recursively.
