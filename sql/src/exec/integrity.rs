@@ -175,9 +175,15 @@ impl Obligations {
                     }
                 }
             }
-            for actions in actions.into_values() {
+            let mut moved = Vec::new();
+            for (child, actions) in actions {
                 let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
-                changed.extend(actions.carry_out(firing, context, transaction).await?);
+                let follows = actions.carry_out(&mut moved, firing, context, transaction).await?;
+                changed.extend(follows.map(|follows| (child, follows)));
+            }
+            for rows in moved {
+                let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
+                changed.extend(Box::pin(rows.insert(firing, context, transaction)).await?);
             }
             acted |= !changed.is_empty();
         }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::moves::MovedRows;
 use super::children::{Purpose, children};
 use super::evaluate::StoredEvaluator;
 use super::integrity::{Gone, Obligations, admit_kept, still_referenced, whole_rows};
@@ -156,14 +157,16 @@ impl<'c> Actions<'c> {
         admit_kept(self.children.len())
     }
 
-    /// Deletes or changes the children. Returns what follows from that, for each table that has changed.
+    /// Deletes or changes the children. Gives what follows from that; `None` if there are none. Those that leave their
+    /// partition are added to `moved`.
     pub(super) async fn carry_out(
         mut self,
+        moved: &mut Vec<MovedRows>,
         mut firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
-    ) -> Result<Vec<(u32, Obligations)>, Error> {
-        let Some(table) = self.steps.first().map(|step| step.link.child) else { return Ok(Vec::new()) };
+    ) -> Result<Option<Obligations>, Error> {
+        let Some(table) = self.steps.first().map(|step| step.link.child) else { return Ok(None) };
         let access = whole_rows(table, context)?;
         if self.steps.iter().any(|step| step.action == Action::SetDefault) {
             context.remembered.numbers.forget_epochs();
@@ -226,19 +229,15 @@ impl<'c> Actions<'c> {
             triggers.assign(&all_assigned);
             **queue = Box::pin(triggers.end(run, transaction)).await?;
         }
-        let mut follows = vec![(table.id, obligations)];
         for (ancestor, rows) in changes.moved.into_values() {
             if let Some(((run, triggers), (_, queue))) = changes.delete_triggers.as_ref().zip(firing.as_mut()) {
                 for (old, _) in &rows {
                     Box::pin(triggers.after_partition_row(queue, [Some(old), None], run, transaction)).await?;
                 }
             }
-            let rows = rows.into_iter().map(|(_, new)| new).collect();
-            let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
-            follows
-                .extend(Box::pin(moves::insert_moved(rows, (table, &ancestor), firing, context, transaction)).await?);
+            moved.push(MovedRows::new(rows.into_iter().map(|(_, new)| new), table, ancestor)?);
         }
-        Ok(follows)
+        Ok(Some(obligations))
     }
 }
 
@@ -373,7 +372,7 @@ impl ChildChanges<'_> {
         Ok(())
     }
 
-    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`moves::insert_moved`].
+    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`].
     async fn move_out(
         &mut self,
         old: &Found,

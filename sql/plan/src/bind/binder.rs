@@ -415,8 +415,9 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 42846 if there is no such cast; what reading a literal reports.
-    pub fn coerce(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
+    pub fn coerce(&mut self, mut typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
         self.read_row_literals(&typed, target)?;
+        self.fix_prepared_fields(&mut typed.expr, target);
         let keeps_type = typed.ty == *target;
         let converted = self.convert(typed, target, context)?;
         if keeps_type { Ok(converted) } else { self.with_checked_fields(converted, target) }

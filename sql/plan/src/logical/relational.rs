@@ -16,7 +16,6 @@ use super::query::{BoundQuery, SortKey};
 use crate::cast::Cast;
 use crate::functions::{AggregateSig, BinaryFn};
 use crate::parse::FrameExclusion;
-use crate::parse::syntax::DeepCopy;
 use crate::types::Type;
 
 /// An operator with its inputs.

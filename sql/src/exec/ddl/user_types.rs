@@ -33,6 +33,24 @@ pub(super) fn with_dependents(catalog: &Catalog, ids: impl IntoIterator<Item = u
     found
 }
 
+/// `ids` and the objects whose expressions may have a value of one of them. An expression may get such a value from a
+/// routine or from a field of a row, and then depends only on that routine or table.
+pub(super) fn with_indirect_users(catalog: &Catalog, ids: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
+    let mut found = with_dependents(catalog, ids);
+    let mut unvisited = Vec::from_iter(found.iter().copied());
+    while let Some(id) = unvisited.pop() {
+        let is_own = |oid: u32| catalog.type_by_oid(oid).is_some_and(|ty| ty.object.id() == id);
+        let gets_values = |user: &&Object| match user {
+            _ if catalog.table_by_id(id).is_none() => true,
+            Object::Routine(it) => it.parameters.iter().map(|it| &it.ty).chain([&it.result]).any(|ty| is_own(ty.oid())),
+            other => other.shape().is_some_and(|shape| shape.columns.iter().any(|column| is_own(column.ty.oid()))),
+        };
+        let users = catalog.dependent_objects(id).filter(gets_values);
+        unvisited.extend(users.map(Object::id).filter(|user| found.insert(*user)));
+    }
+    found
+}
+
 impl Editor<'_> {
     pub(super) async fn type_statement(&mut self, statement: &TypeStatement) -> Result<(), Error> {
         match statement {

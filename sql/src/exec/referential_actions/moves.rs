@@ -1,7 +1,7 @@
 //! Moves the children that a referential action takes out of their partition.
 //!
-//! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. The inserts of
-//! one partition's children follow all their deletes.
+//! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. The inserts
+//! follow all deletes of their round, so a row may take the key of one that moves on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,41 +28,54 @@ pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Op
     found
 }
 
-/// Inserts whole rows of the partition `from` through its `ancestor`. Returns what follows, by the ids of the leaves.
-pub(super) async fn insert_moved(
+/// Rows that have left their partition, in the column order of the ancestor that routes them.
+pub(in crate::exec) struct MovedRows {
+    ancestor: Arc<Table>,
     rows: Vec<Row>,
-    (from, ancestor): (&Table, &Arc<Table>),
-    mut firing: Option<Firing<'_>>,
-    context: &StatementContext,
-    transaction: &mut dyn Transaction,
-) -> Result<Vec<(u32, Obligations)>, Error> {
-    let (target, positions) = (context.binder().routed_target(ancestor.clone())?, from.positions_of(ancestor)?);
-    let routing = target.routing.as_ref().ok_or_else(|| Error::internal("an ancestor has no partitions"))?;
-    let mut by_leaf: BTreeMap<usize, Vec<Row>> = BTreeMap::new();
-    for row in rows {
-        let row = Row::from_iter(positions.iter().map(|position| row[*position].clone()));
-        target.check_partition(&Scope::of(context), &row)?;
-        by_leaf.entry(routing.tree.route(&Scope::of(context), &row)?).or_default().push(row);
+}
+
+impl MovedRows {
+    /// `rows` are whole rows of the partition `from`.
+    pub(super) fn new(rows: impl Iterator<Item = Row>, from: &Table, ancestor: Arc<Table>) -> Result<MovedRows, Error> {
+        let positions = from.positions_of(&ancestor)?;
+        let rows = rows.map(|row| positions.iter().map(|position| row[*position].clone()).collect()).collect();
+        Ok(MovedRows { ancestor, rows })
     }
-    let mut follows = Vec::new();
-    for (leaf, rows) in by_leaf {
-        let leaf = &routing.leaves[leaf];
-        let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
-        let mut writer = RowWriter::new(leaf.target.clone(), KeyCheck::Statement);
-        writer.check_all_keys();
-        for mut row in rows.into_iter().map(|row| leaf.to_leaf(row)) {
-            let Some((triggers, (run, queue))) = triggers.as_ref().zip(firing.as_mut()) else {
-                writer.change(None, Some(&mut row), context, transaction).await?;
-                continue;
-            };
-            if triggers.before_row(None, Some(&mut row), run, transaction).await? {
-                writer.change(None, Some(&mut row), context, transaction).await?;
-                writer.write_held(transaction).await?;
-                triggers.after_partition_row(queue, [None, Some(&row)], run, transaction).await?;
-            }
+
+    /// Inserts them into their new partitions. Returns what follows from that, by the ids of those.
+    pub(in crate::exec) async fn insert(
+        self,
+        mut firing: Option<Firing<'_>>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Vec<(u32, Obligations)>, Error> {
+        let target = context.binder().routed_target(self.ancestor)?;
+        let routing = target.routing.as_ref().ok_or_else(|| Error::internal("an ancestor has no partitions"))?;
+        let mut by_leaf: BTreeMap<usize, Vec<Row>> = BTreeMap::new();
+        for row in self.rows {
+            target.check_partition(&Scope::of(context), &row)?;
+            by_leaf.entry(routing.tree.route(&Scope::of(context), &row)?).or_default().push(row);
         }
-        follows.push((leaf.target.table.id, writer.flush(transaction).await?));
-        crate::cancel::yield_now().await;
+        let mut follows = Vec::new();
+        for (leaf, rows) in by_leaf {
+            let leaf = &routing.leaves[leaf];
+            let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
+            let mut writer = RowWriter::new(leaf.target.clone(), KeyCheck::Statement);
+            writer.check_all_keys();
+            for mut row in rows.into_iter().map(|row| leaf.to_leaf(row)) {
+                let Some((triggers, (run, queue))) = triggers.as_ref().zip(firing.as_mut()) else {
+                    writer.change(None, Some(&mut row), context, transaction).await?;
+                    continue;
+                };
+                if triggers.before_row(None, Some(&mut row), run, transaction).await? {
+                    writer.change(None, Some(&mut row), context, transaction).await?;
+                    writer.write_held(transaction).await?;
+                    triggers.after_partition_row(queue, [None, Some(&row)], run, transaction).await?;
+                }
+            }
+            follows.push((leaf.target.table.id, writer.flush(transaction).await?));
+            crate::cancel::yield_now().await;
+        }
+        Ok(follows)
     }
-    Ok(follows)
 }

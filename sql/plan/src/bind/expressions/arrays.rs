@@ -120,6 +120,7 @@ impl Binder<'_> {
 
     /// The items of `ARRAY[…]::element[]`, and their type. As in PostgreSQL, they need no common type of their own.
     fn cast_items(&mut self, items: Vec<Typed>, element: &Type) -> Result<(Vec<Expr>, Type), Error> {
+        items.iter().try_for_each(|item| self.read_row_literals(item, element))?;
         // Casting the whole array has the same result here, and is the form that feature level 2 stores and prints.
         let is_uniform = items.iter().all(|item| {
             item.ty == items[0].ty

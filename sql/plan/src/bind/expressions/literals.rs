@@ -18,10 +18,11 @@ impl Binder<'_> {
     /// Words such as `now` keep following the clock.
     pub(crate) fn as_prepared(&self, literal: &Value, ty: &Type) -> Option<Value> {
         let (format, text) = (self.literal_format.filter(|_| !self.binds_stored_text)?, literal.as_str()?);
-        let is_time =
-            matches!(ty.element().unwrap_or(ty).category(), Category::DateTime | Category::Timespan | Category::Range);
+        let element = ty.element().unwrap_or(ty);
+        let may_have_times = matches!(element.category(), Category::DateTime | Category::Timespan | Category::Range)
+            || element.fields().is_some();
         let folded = text.to_ascii_lowercase();
-        if !is_time || ["now", "today", "tomorrow", "yesterday"].iter().any(|word| folded.contains(word)) {
+        if !may_have_times || ["now", "today", "tomorrow", "yesterday"].iter().any(|word| folded.contains(word)) {
             return None;
         }
         let value = decode_text(text, ty, format).ok()?;

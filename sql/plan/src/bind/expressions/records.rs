@@ -211,6 +211,20 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Applies [`Binder::as_prepared`] to the literals of a row constructor that is converted to `target`.
+    pub(crate) fn fix_prepared_fields(&self, row: &mut Expr, target: &Type) {
+        let (Expr::Function(function, items), Some(fields)) = (row, target.fields()) else { return };
+        if self.literal_format.is_none() || function.name != ROW_CONSTRUCTOR {
+            return;
+        }
+        for (item, field) in items.iter_mut().zip(fields) {
+            match item {
+                Expr::Constant(value) => *value = self.as_prepared(value, &field.ty).unwrap_or_else(|| value.clone()),
+                nested => self.fix_prepared_fields(nested, &field.ty),
+            }
+        }
+    }
+
     /// The names and values that `(record).*` or `relation.*` expands to.
     pub(crate) fn all_fields(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, Error> {
         let record = self.expression(expr)?;

@@ -97,12 +97,15 @@ fn passed(routine: &Routine, kind: RoutineKind) -> Vec<&RoutineParameter> {
     routine.parameters.iter().filter(|it| it.mode.is_input() || has_placeholder(it.mode)).collect()
 }
 
-/// The OID of the type or domain that makes `argument` match its parameter exactly; `None` if it does, or if the
-/// parameter is polymorphic.
+/// The OID of the type or domain that makes `argument` match its parameter exactly; `None` if it does, or if no
+/// cast can do that without changing the result.
 fn exact_type(parameter: &Declared, domain: Option<u32>, argument: &Typed) -> Option<u32> {
     let Declared::Exact(ty) = parameter else { return None };
     let is_exact = argument.ty.same_base(ty) && argument.declaration.domain() == domain;
-    (!is_exact).then(|| domain.unwrap_or(ty.oid()))
+    // An explicit cast truncates a string that is too long for a domain or a field, where the implicit one fails.
+    let may_truncate = *ty != ty.base()
+        || (ty.element().unwrap_or(ty).is_record() && argument.ty != Type::Unknown && argument.ty != *ty);
+    (!is_exact && !may_truncate).then(|| domain.unwrap_or(ty.oid()))
 }
 
 /// A polymorphic type as the arguments determine it.

@@ -10,6 +10,7 @@ use crate::cast::CastContext;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::types::Type;
+use crate::value::Value;
 
 /// The columns by their ordinals.
 pub(crate) type UntypedColumns = BTreeMap<usize, Untyped>;
@@ -22,6 +23,11 @@ pub(crate) enum Untyped {
 }
 
 impl Untyped {
+    pub(super) fn literal(&self) -> Option<&Value> {
+        let Untyped::Literal(typed) = self else { return None };
+        if let Expr::Constant(value) = &typed.expr { Some(value) } else { None }
+    }
+
     fn parameter(&self) -> Option<usize> {
         if let Untyped::Parameter(n) = self { Some(*n) } else { None }
     }

@@ -309,7 +309,8 @@ impl Binder<'_> {
             let from = if untyped.contains_key(&n) { Type::Unknown } else { column.ty.clone() };
             let cast = resolve_cast(&from, target, CastContext::Implicit)?;
             changed |= column.ty != *target;
-            let expr = Expr::Column(n);
+            let fixed = untyped.get(&n).and_then(|column| self.as_prepared(column.literal()?, target));
+            let expr = fixed.map_or(Expr::Column(n), Expr::Constant);
             let expr = if cast.is_identity() {
                 expr
             } else {

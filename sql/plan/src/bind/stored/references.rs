@@ -95,9 +95,12 @@ fn renamed_column(was: &Table, now: &Table, name: &str) -> Option<String> {
 fn cast_name(catalog: &Catalog, oid: u32) -> Option<String> {
     match catalog.type_by_oid(oid) {
         Some(found) => Some(found.stored_name() + if found.is_array { "[]" } else { "" }),
-        // Without quotes, `bit` means `bit(1)`.
-        None if oid == Extended::Bit.ty().oid() => Some("\"bit\"".to_owned()),
-        None => Some(Type::from_oid(oid)?.to_string()),
+        None => {
+            let ty = Type::from_oid(oid)?;
+            let is_bit = *ty.element().unwrap_or(&ty) == Extended::Bit.ty();
+            // Without quotes, `bit` means `bit(1)`.
+            Some(if is_bit { ty.to_string().replace("bit", "\"bit\"") } else { ty.to_string() })
+        }
     }
 }
 

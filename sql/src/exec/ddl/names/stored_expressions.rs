@@ -9,7 +9,7 @@ use crate::catalog::{Catalog, Description, ExpressionKind, Object, Routine, Tabl
 use crate::error::Error;
 use crate::exec::StatementContext;
 use crate::exec::ddl::Editor;
-use crate::exec::ddl::user_types::with_dependents;
+use crate::exec::ddl::user_types::with_indirect_users;
 use crate::types::Type;
 
 /// An object with stored expressions.
@@ -70,8 +70,7 @@ impl Editor<'_> {
         changed.extend(routines.iter().flat_map(|it| after.routines_in(it.schema.id, &it.name)).map(|it| it.id));
         let earlier = StatementContext { catalog: before.clone(), ..self.context.clone() };
         let (no_columns, mut callers) = (Table::new(0, ""), Vec::new());
-        // An expression may get a value of a changed type from a routine, and then depends only on that routine.
-        for id in with_dependents(before, with_dependents(before, changed)) {
+        for id in with_indirect_users(before, changed) {
             let (Some(was), Some(old)) = (before.object(id), after.object(id).and_then(Owner::of)) else { continue };
             let Some(mut bound) = Owner::of(was) else { continue };
             let (shape, mut new) = (was.shape().unwrap_or(&no_columns), old.clone());

@@ -12,7 +12,7 @@ use super::Editor;
 use crate::catalog::{Address, Catalog, Description, Object, Routine};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
-use crate::exec::ddl::user_types::with_dependents;
+use crate::exec::ddl::user_types::{with_dependents, with_indirect_users};
 use crate::parse::ddl::RoutineBody;
 use crate::planner::sql_routine::definition::Definition;
 use crate::planner::sql_routine::pinned_relations;
@@ -146,8 +146,7 @@ impl Editor<'_> {
         id: u32,
     ) -> Result<(), Error> {
         let (after, earlier) = (self.catalog(), StatementContext { catalog: before.clone(), ..self.context.clone() });
-        // A literal may also get its type from a column, or from the parameter of another routine.
-        let users = with_dependents(before, with_dependents(before, [id]));
+        let users = with_dependents(before, with_indirect_users(before, [id]));
         for old in users.iter().filter_map(|id| after.routine(*id)) {
             let mut new = Routine::clone(old);
             if !matches!(old.body, RoutineBody::Text(_))
