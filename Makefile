@@ -12,7 +12,7 @@
 #   make specs    PostgreSQL's isolation specs on both servers at READ COMMITTED; a score   (ARGS="fk-deadlock …")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
-#   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
+#   make compare  pgbench, TPC-H and spilling against this program and another one, in turn (ARGS="--baseline PROGRAM …")
 #   make bench-indexes  changes of the schema and the build of an index under pgbench       (ARGS="--scale 10 …")
 #   make bench-epochs   durability 0 beside 1, and a GiB backed up and restored             (ARGS="--mib 100 …")
 #   make bench-neighbours  what others notice of a million rows in one transaction          (ARGS="--rows 100000 …")
@@ -22,6 +22,7 @@
 #   make bench-tpch     TPC-H beside PostgreSQL with two synchronous standbys               (ARGS="q06 --scale 1 …")
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
+#   make bench-triggers the CPU time of an UPDATE with row triggers, beside PostgreSQL      (ARGS="--rows 200000 …")
 #   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
@@ -186,8 +187,8 @@ bench-instructions: build
 	@scripts/install-prerequisites bench
 	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-round-trips
-bench-forum bench-tpcc bench-catalog bench-jsonb bench-round-trips: bench-%: build
+.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-round-trips
+bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-round-trips: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: bench-tpch

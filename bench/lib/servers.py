@@ -90,8 +90,8 @@ class Server:
         run(["pgbench", *self.pgbench_address(self.ports[0]), "-i", "-q", "-I", self.steps, "-s", str(scale), self.database])
         return time.time() - start
 
-    def sql(self, text, database=None):
-        return self.psql("-c", text, database=database)
+    def sql(self, text: str, database: str | None = None) -> str:
+        return str(self.psql("-c", text, database=database))
 
     def psql(self, *arguments, database=None, **options):
         address = ["-h", "127.0.0.1", "-p", str(self.ports[0]), "-U", self.user, "-d", database or self.database]

@@ -5,7 +5,6 @@
 
 use super::expression::Expr;
 use super::query::BoundQuery;
-use super::routine_call::Calls as _;
 use super::statement::BoundStatement;
 use crate::types::Type;
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::expression::Expr;
 use super::query::BoundQuery;
-use super::routine_call::Calls as _;
 use super::target::{BoundIndex, Target};
 use crate::answer::Column;
 use crate::error::Error;

@@ -3,7 +3,6 @@
 use super::operator::{Computed, Operator, SubplanKind};
 use super::select::{SelectPlan, Source};
 use super::statement::{ChangePlan, InsertPlan, InsertSource, MergePlan, RowCheck};
-use crate::functions::Validator as _;
 use crate::logical::routine_call::{Callee, Calls, any};
 
 impl Calls for SelectPlan {

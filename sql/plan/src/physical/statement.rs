@@ -11,7 +11,6 @@ use crate::catalog::Table;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::{InitPlan, TimedInitPlan};
-use crate::logical::routine_call::Calls as _;
 use crate::logical::statement::{CheckStage, CopyInPlan, InsertRows, Returning, RowAction};
 use crate::logical::target::{BoundIndex, Target};
 use crate::parse::Statement;
