@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from .expressions import COMPARISONS, Expressions, Field, Relation, Scope
 from .schema import TABLES, Kind, Table
-from .tree import Ordered, Parameter, Part, Setup, TableName, optional, render, sql
+from .tree import Ordered, Parameter, Part, Setup, Sql, TableName, optional, render, sql
 
 
 @dataclass(frozen=True)
@@ -345,6 +345,9 @@ class _Generator(Expressions):
         grouped = scope.having([*keys, *aggregates])
         items, fields = self._items(grouped, kinds, grouped.fields)
         form = self.one_of(*("{}",) * 9, "ROLLUP ({})", "CUBE ({})", "GROUPING SETS ({}, (), ())")
+        if form != "{}" and isinstance(where, Sql):
+            # After `key = constant`, PostgreSQL 15 wrongly skips sorting by the key, which other sets leave NULL.
+            where = optional(" WHERE (", where.parts[1], ") IS TRUE")
         group_by = f" GROUP BY {form.format(_names(keys))}" if keys else ""
         having = optional(" HAVING ", self.condition(grouped, 1)) if self.chance(0.4) else ""
         return Query(self._select(source, items, sql(where, group_by, having)), fields)

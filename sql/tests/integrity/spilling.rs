@@ -145,6 +145,17 @@ fn windows_subqueries_and_recursion_spill() {
 }
 
 #[test]
+fn not_in_stops_at_the_first_row_that_makes_it_unknown() {
+    let session = &mut session_on(&scratch());
+    // Comparing each row with every NULL would take 900 million steps.
+    let sql = "SET statement_timeout = '60s'; SELECT count(*) FROM generate_series(1, 30000) i
+        WHERE (i, i) NOT IN (SELECT NULL::int, nullif(j % 2, 0) FROM generate_series(1, 30000) j)";
+    for kb in [0, 16] {
+        assert_eq!(shown(session, kb, sql), ["[Int64(0)]"]);
+    }
+}
+
+#[test]
 fn a_spilled_query_evaluates_volatile_functions_once() {
     let session = &mut session_on(&scratch());
     let numbered = "(SELECT nextval('q') n, k FROM a) x";

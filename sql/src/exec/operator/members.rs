@@ -3,7 +3,7 @@
 //! Rows that do not fit in memory go to a [`DiskTable`]. Those that cannot be hashed are spooled, and read once for
 //! each batch of values.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::RandomState;
 
@@ -49,6 +49,8 @@ struct MemberSet {
     /// Rows without NULLs, if there are many and their types can be hashed.
     hashed: HashSet<Row, RandomState>,
     others: Vec<Row>,
+    /// All `others` have a NULL, and are distinct.
+    is_hashed: bool,
 }
 
 impl Members {
@@ -96,6 +98,27 @@ impl Members {
         operands: &Operands,
         frame: &Frame<'_>,
     ) -> Result<(), Error> {
+        if self.overflow.is_none() && self.resident.others.len() <= UNHASHED_MAX {
+            return self.test_each(tuples, places, results, operands, frame);
+        }
+        // A test may read many rows, so equal tuples share one.
+        let mut first: HashMap<&Row, usize, RandomState> = HashMap::default();
+        let distinct = places.iter().copied().filter(|place| *first.entry(&tuples[*place]).or_insert(*place) == *place);
+        self.test_each(tuples, &Vec::from_iter(distinct), results, operands, frame)?;
+        for place in places {
+            results[*place] = results[first[&tuples[*place]]].clone();
+        }
+        Ok(())
+    }
+
+    fn test_each(
+        &self,
+        tuples: &[Row],
+        places: &[usize],
+        results: &mut [Value],
+        operands: &Operands,
+        frame: &Frame<'_>,
+    ) -> Result<(), Error> {
         for place in places {
             results[*place] = self.resident.contains(&tuples[*place], operands, frame)?.into();
         }
@@ -108,9 +131,10 @@ impl Members {
         let mut scan = |mut open: Vec<usize>, count: usize, read: &dyn Fn(usize) -> Result<Vec<Row>, Error>| {
             let mut position = 0;
             loop {
-                // A tuple with a NULL can get no further than unknown.
-                open.retain(|place| {
-                    results[*place] != if has_null(&tuples[*place]) { Value::Null } else { true.into() }
+                // If the tuple or all rows that are left have a NULL, the result can get no further than unknown.
+                open.retain(|place| match &results[*place] {
+                    Value::Null => !can_hash(operands) && !has_null(&tuples[*place]),
+                    result => *result != Value::Bool(true),
                 });
                 if open.is_empty() || position == count {
                     return Ok::<_, Error>(());
@@ -135,7 +159,10 @@ impl MemberSet {
     fn new(mut rows: Vec<Row>, operands: &Operands) -> MemberSet {
         let is_hashed = rows.len() > UNHASHED_MAX && can_hash(operands);
         let hashed = rows.extract_if(.., |row| is_hashed && !has_null(row)).collect();
-        MemberSet { hashed, others: rows }
+        if is_hashed {
+            rows = HashSet::<Row, RandomState>::from_iter(rows).into_iter().collect();
+        }
+        MemberSet { hashed, others: rows, is_hashed }
     }
 
     fn contains(&self, values: &Row, operands: &Operands, frame: &Frame<'_>) -> Result<Option<bool>, Error> {
@@ -143,6 +170,8 @@ impl MemberSet {
             return Ok(Some(true));
         }
         let has_null = has_null(values);
+        // With a NULL in the values, or in each of the other rows, no row can be equal, so the first unknown decides.
+        let can_match = !has_null && !self.is_hashed;
         let mut result = Some(false);
         for row in self.others.iter().chain(self.hashed.iter().take_while(|_| has_null)) {
             let mut equal = Some(true);
@@ -150,8 +179,7 @@ impl MemberSet {
                 equal = logic::and(equal, operator.call(&frame.context, value, member)?.as_bool()?);
             }
             result = logic::or(result, equal);
-            // With a NULL operand no row can be equal, so the first unknown decides.
-            if result == Some(true) || (has_null && result.is_none()) {
+            if result == Some(true) || (!can_match && result.is_none()) {
                 break;
             }
         }
