@@ -21,7 +21,7 @@ pub use quorate_sql_types::{corrections, error, format, key, keywords, row, type
 mod coordination;
 pub mod sampling;
 pub mod scratch;
-mod sequences;
+pub mod sequences;
 
 mod temporary;
 

@@ -161,7 +161,13 @@ impl Build {
     /// Puts what was built to use if it is `complete`, else takes it back. Whether it is there afterwards.
     pub(crate) async fn end(&self, complete: bool, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let mut catalog = locked_catalog(&mut *transaction, &[]).await?;
+        let is_there = self.prepare_end(complete, &mut *transaction).await?;
+        transaction.commit().await.map(|()| is_there)
+    }
+
+    /// [`Build::end`] without the commit. It may wait for the table's open writers.
+    pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+        let mut catalog = locked_catalog(transaction, &[]).await?;
         if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_under_way(table)) {
             catalog = Arc::new(self.ended(&catalog, table, complete)?);
             transaction.alter_catalog(catalog.clone()).await?;
@@ -170,8 +176,7 @@ impl Build {
             table.storage_id == self.index
                 || table.indexes.iter().any(|index| index.id == self.index || index.storage_id == self.index)
         });
-        SystemRow::build(self.index).write(None, &mut *transaction).await?;
-        transaction.commit().await.map(|()| is_there)
+        SystemRow::build(self.index).write(None, transaction).await.map(|()| is_there)
     }
 
     fn ended(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {

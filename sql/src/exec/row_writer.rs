@@ -399,6 +399,19 @@ impl RowWriter {
         self.moved.bytes
     }
 
+    /// Locks a row that moves to another partition like one whose primary key changes.
+    pub(super) async fn lock_for_move(
+        &mut self,
+        old: &Found,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        if !transaction.may_skip_locks() && context.database.feature_level() >= Feature::RowLockModes.level() {
+            self.with_new_keys.push((old.placement, old.key.clone()));
+        }
+        if self.with_new_keys.len() == KEYS_AT_ONCE { self.lock_changed_keys(transaction).await } else { Ok(()) }
+    }
+
     /// Waits for those who hold the rows with changed keys as FOR KEY SHARE does.
     async fn lock_changed_keys(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let mode = ReadMode::Lock(RowLock { strength: LockStrength::Move, ..RowLock::EXCLUSIVE });
