@@ -373,6 +373,7 @@ impl Group {
         if !agrees.await {
             return Err(ErrorKind::Interrupted.into());
         }
+        self.send_leader_state(to).await;
         self.inner.witnessed.expect(Trigger::Handover);
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }

@@ -105,6 +105,7 @@ impl RaftHost {
             service::SNAPSHOT,
             service::HELD,
             service::LEASE,
+            service::LEADER_STATE,
         ] {
             peers.register(kind, Arc::new(Receiver { kind, groups: groups.clone() }));
         }
@@ -242,6 +243,10 @@ impl Service for Receiver {
             service::TRANSFER => Box::pin(transfer(group, message)),
             service::HELD => Box::pin(std::future::ready(Ok(codec::to_bytes(&group.held())))),
             service::LEASE => Box::pin(std::future::ready(group.promise(&message))),
+            service::LEADER_STATE => {
+                group.inner.machine.expect_leader_state(&message);
+                Box::pin(std::future::ready(Ok(Bytes::new())))
+            }
             _ => Box::pin(install(group, message)),
         }
     }

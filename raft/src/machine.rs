@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -57,6 +58,14 @@ pub trait StateMachine: Send + Sync + 'static {
     fn became_leader(&self, term: u64);
     /// This element does not lead any more, or may not.
     fn lost_leadership(&self);
+    /// Leadership is about to be transferred. Returns unreplicated state that the successor should have, if any.
+    fn export_leader_state(&self) -> BoxFuture<'static, Option<Bytes>> {
+        Box::pin(std::future::ready(None))
+    }
+    /// Receives the result of the leader's [`StateMachine::export_leader_state`]. The transfer may still fail.
+    fn expect_leader_state(&self, state: &[u8]) {
+        let _ = state;
+    }
     /// Whether it keeps nothing but `raft_state`. Such a machine is given no commands, and neither makes nor installs copies.
     fn is_witness(&self) -> bool {
         false

@@ -43,6 +43,7 @@ pub(crate) mod service {
     pub const SNAPSHOT: u8 = 6;
     pub const HELD: u8 = 7;
     pub const LEASE: u8 = 9;
+    pub const LEADER_STATE: u8 = 10;
 }
 
 /// The first service number that users of this crate may take.

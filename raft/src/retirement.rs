@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::group::Group;
+use crate::network::{address, service};
 use crate::peers::{CallError, Class, Identity, Peers, Service};
 use crate::types::{ElementId, InstanceId};
 
@@ -69,6 +70,17 @@ pub(crate) enum Offer {
 }
 
 impl Group {
+    /// Sends the state machine's unreplicated state to the successor. If that fails, the transfer goes on without it.
+    pub(crate) async fn send_leader_state(&self, successor: ElementId) {
+        let instance = self.voters().instances.get(&successor).copied();
+        let (Some(instance), Some(state)) = (instance, self.inner.machine.export_leader_state().await) else { return };
+        let message = address(self.id(), successor, &state);
+        let call = self.inner.host.peers().call(instance, Class::Bulk, service::LEADER_STATE, message);
+        if !matches!(tokio::time::timeout(ANSWER_MAX, call).await, Ok(Ok(_))) {
+            tracing::info!(group = %self.id(), to = successor, "the next leader did not confirm that it has the locks");
+        }
+    }
+
     /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind or slow.
     pub async fn abdicate(&self) -> bool {
         self.offer_lead(|_| true).await != Offer::Early

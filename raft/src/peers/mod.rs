@@ -385,6 +385,11 @@ impl Peers {
         self.shared.gone.subscribe()
     }
 
+    /// Whether a peer's machine refuses connections, which shows that its process has ended.
+    pub fn has_ended(&self, instance: InstanceId) -> bool {
+        self.shared.gone.borrow().contains(&instance)
+    }
+
     /// The peers that have a connection to us open, by number of connections; changes are seen through the watch.
     pub fn incoming(&self) -> watch::Receiver<HashMap<InstanceId, usize>> {
         self.shared.incoming.subscribe()

@@ -87,6 +87,12 @@ features! {
 
     /// The four row lock modes, guards, and the release of locks at a savepoint.
     RowLockModes = 4,
+    /// DDL waits for open writers, and READ COMMITTED blocks validate markers instead of catalog rows.
+    TableLocks = 4,
+    /// Sequences whose values increase across instances, and the database option that selects them.
+    OrderedSequences = 4,
+    /// A leader passes its locks to the successor of a leadership transfer.
+    LockTransfer = 4,
     /// A continuous grid backup is recorded, and starts a job for each new database.
     ContinuousGridBackups = 4,
     /// A renamed database keeps its backup folder between jobs. Older binaries take a folder's name for the database's.

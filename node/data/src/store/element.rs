@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_files::{about, may_exist, replace_file};
 use quorate_raft::{Committed, Group, MachineFailed, StateMachine};
@@ -424,6 +425,17 @@ impl StateMachine for Element {
     fn became_leader(&self, term: u64) {
         if !self.witness {
             self.replica().became_leader(term);
+        }
+    }
+
+    fn export_leader_state(&self) -> BoxFuture<'static, Option<Bytes>> {
+        let replica = (!self.witness).then(|| self.replica());
+        Box::pin(async move { replica?.export_locks().await })
+    }
+
+    fn expect_leader_state(&self, state: &[u8]) {
+        if !self.witness {
+            self.replica().expect_locks(state);
         }
     }
 

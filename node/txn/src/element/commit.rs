@@ -13,8 +13,8 @@ use crate::clock::Timestamp;
 use crate::command::{Applied, Command, Upkeep};
 use crate::failpoint;
 use crate::protocol::{
-    COMMIT_BYTES_MAX, Failure, LockClaims, LockMode, Operation, Outcome, Refusal, Reply, SetId, Span, Tenure, Term,
-    TxnId, Write,
+    COMMIT_BYTES_MAX, Failure, LockClaims, LockMode, Operation, Outcome, Refusal, Reply, SetId, Span, Term, TxnId,
+    Write,
 };
 use crate::store::record::{LoggedWrite, PrepareRecord};
 use crate::traits::{Proposal, Unapplied};
@@ -225,10 +225,7 @@ impl ReplicaSet {
     /// Refuses a commit that has lost a lock which it relies on, and grants its key shares until its outcome.
     fn claim_locks(&self, leader: &mut Leader, txn: TxnId, claims: &LockClaims) -> Result<(), Failure> {
         let (term, locks) = (leader.term, &mut leader.locks);
-        if claims.tenure.is_some()
-            && claims.tenure != locks.tenure(txn).map(|number| Tenure { term, number })
-            && !self.options.breaks.tenure
-        {
+        if claims.tenure.is_some() && claims.tenure != locks.tenure(txn, term) && !self.options.breaks.tenure {
             return Err(Failure::Refused(Refusal::Aborted));
         }
         for key in &claims.key_shares {

@@ -103,7 +103,7 @@ impl ReplicaSet {
     fn tenure(&self, txn: TxnId) -> Result<Option<Tenure>, Failure> {
         let mut leader = self.leading()?;
         let term = leader.term;
-        Ok(leader.locks.tenure(txn).map(|number| Tenure { term, number }))
+        Ok(leader.locks.tenure(txn, term))
     }
 
     /// Says of each key of a request whether the transaction holds it already, and finds those without a row if the

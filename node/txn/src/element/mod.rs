@@ -22,6 +22,7 @@ mod handover;
 pub mod holdings;
 mod install_pacing;
 mod journal;
+mod lock_transfer;
 mod locking;
 mod locks;
 mod loss;
@@ -670,6 +671,7 @@ impl ReplicaSet {
         // Asked under the mutex: apply publishes the term's first entry before the log says that it leads.
         let term = log.term();
         match (term, state.leader.as_ref().map(|leader| leader.term)) {
+            (Some(term), Some(known)) if term == known && state.is_paused() => Err(Failure::NotLeader { hint: None }),
             (Some(term), Some(known)) if term == known => Ok(state),
             (Some(term), _) => {
                 state.lead(term, &self.clock, &self.options.breaks, self.now());

@@ -17,6 +17,7 @@ use super::decided::{self, Stamps};
 use super::handover::Admission;
 use super::install_pacing::InstallPacing;
 use super::journal::Journal;
+use super::lock_transfer::{LockExport, Pause};
 use super::locks::LockTable;
 use super::recent::Recent;
 use super::search::Fences;
@@ -76,6 +77,8 @@ pub(crate) struct State {
     /// While a hold is followed.
     pub(crate) journal: Option<Journal>,
     pub(crate) leader: Option<Leader>,
+    /// The locks of a leader that is transferring leadership to this element.
+    pub(crate) lock_export: Option<LockExport>,
     pub(crate) waiters: Vec<Waiter>,
     /// Nothing will happen here any more, so nobody may wait for it.
     pub(crate) closed: bool,
@@ -116,6 +119,7 @@ pub(crate) struct Leader {
     /// Prepared transactions that have handed their locks on.
     pub(crate) decided: BTreeMap<TxnId, Stamps>,
     pub(crate) admission: Admission,
+    pub(crate) pause: Option<Pause>,
     pub(crate) fences: Fences,
     pub(crate) freezes: Freezes,
     /// Commits, prepares and stages that are being worked on, with those who have sent the same again.
@@ -226,6 +230,7 @@ impl State {
             discarded: Vec::new(),
             has_staged: true,
             leader: None,
+            lock_export: None,
             waiters: Vec::new(),
             closed: false,
         };
@@ -351,7 +356,7 @@ impl State {
         // Above everything the log says and everything an earlier leader has promised.
         let last = if breaks.horizon { self.logged } else { self.logged.max(self.horizon) };
         clock.merge(last);
-        let mut locks = LockTable::default();
+        let mut locks = self.inherited_locks(term);
         for (txn, prepared) in &self.prepared {
             prepared.key_shares.iter().for_each(|key| locks.grant_key_share(*txn, key));
         }
@@ -366,6 +371,7 @@ impl State {
             locks,
             decided: BTreeMap::new(),
             admission: Admission::default(),
+            pause: None,
             fences: Fences::default(),
             freezes: Freezes::default(),
             taken: BTreeMap::new(),

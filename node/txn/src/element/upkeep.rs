@@ -32,7 +32,9 @@ impl ReplicaSet {
         let now = self.now();
         let in_doubt = match self.leading_state() {
             Err(_) => {
-                self.state.lock().expire(now);
+                let mut state = self.state.lock();
+                state.expire(now);
+                self.end_long_pause(&mut state, now);
                 return;
             }
             Ok(mut state) => {

@@ -105,10 +105,10 @@ pub struct LockedKeys {
 }
 
 /// Identifies an unbroken period in which a leader has kept a transaction's locks. A transaction that loses its locks
-/// and takes new ones gets another.
+/// and takes new ones gets another. A tenure lasts through a leadership transfer that passes the locks on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
-    /// The leader's term.
+    /// The term in which it began.
     pub term: Term,
     /// Unique in the term.
     pub number: u64,

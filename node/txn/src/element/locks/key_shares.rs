@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::LockTable;
-use crate::protocol::{LockMode, LockRelease, Span, TxnId};
+use crate::protocol::{LockMode, LockRelease, Span, Tenure, Term, TxnId};
 
 /// The number of moves that a leader remembers.
 const MOVES_MAX: usize = 4096;
@@ -42,11 +42,11 @@ impl LockTable {
         self.moves.by_key.get(key) == Some(&txn)
     }
 
-    /// The number of the present tenure of a transaction that holds locks. It is assigned when it is first asked for.
-    pub(crate) fn tenure(&mut self, txn: TxnId) -> Option<u64> {
+    /// The present tenure of a transaction that holds locks. It is assigned when it is first asked for, in `term`.
+    pub(crate) fn tenure(&mut self, txn: TxnId, term: Term) -> Option<Tenure> {
         let owner = self.owners.get_mut(&txn)?;
         self.arrivals += 1;
-        Some(*owner.tenure.get_or_insert(self.arrivals))
+        Some(*owner.tenure.get_or_insert(Tenure { term, number: self.arrivals }))
     }
 
     /// Whether the transaction holds the key in this mode, or in one that is released together with it.

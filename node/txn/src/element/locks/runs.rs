@@ -73,6 +73,17 @@ impl Run {
         self.held -= 1;
     }
 
+    /// An upper bound for the bytes of its keys.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Its holder's age, the keys that are still held, and whether they keep key shares out.
+    pub(super) fn export(&self) -> (u64, Vec<Bytes>, bool) {
+        let held = (0..self.len()).filter(|at| self.is_held[*at]);
+        (self.holder.1, held.map(|at| Bytes::copy_from_slice(self.key(at))).collect(), self.excludes_key_shares)
+    }
+
     /// Whether it holds a key of the span.
     pub(super) fn holds_any(&self, span: &Span) -> bool {
         let from = self.position(&span.start);
@@ -104,6 +115,12 @@ impl Runs {
         self.by_first_key.insert(Bytes::copy_from_slice(first), Run::new(holder, keys, excludes_key_shares));
         *self.counts.entry(holder.0).or_default() += 1;
         true
+    }
+
+    /// The runs of a transaction.
+    pub(super) fn of(&self, txn: TxnId) -> impl Iterator<Item = &Run> {
+        let all = self.counts.contains_key(&txn).then(|| self.by_first_key.values());
+        all.into_iter().flatten().filter(move |run| run.holder.0 == txn)
     }
 
     /// The holder of a key, unless it is `except`.

@@ -1,0 +1,77 @@
+//! Copies granted locks from one leader's table to the next one's. Waiters are left out: they send their requests
+//! again.
+//!
+//! A transaction's locks are copied completely or not at all, because its tenure stands for all of them.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::runs::Run;
+use super::{LockTable, Owner, SpanLock};
+use crate::protocol::{LockMode, Span, Tenure, TxnId};
+
+/// The bytes of keys that one export holds. Transactions that do not fit lose their locks.
+const EXPORT_BYTES_MAX: usize = 8 << 20;
+
+/// The locks of one transaction. The numbers beside keys and spans are its age.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct HeldLocks {
+    txn: TxnId,
+    tenure: Option<Tenure>,
+    released: u64,
+    keys: Vec<(u64, Bytes, LockMode)>,
+    runs: Vec<(u64, Vec<Bytes>, bool)>,
+    spans: Vec<(u64, Span)>,
+    guards: Vec<Bytes>,
+}
+
+impl LockTable {
+    /// The locks of the transactions that are `wanted`, the smallest first.
+    pub(crate) fn export(&self, wanted: impl Fn(TxnId) -> bool) -> Vec<HeldLocks> {
+        let bytes = |txn, owner: &Owner| {
+            let keys = owner.keys.iter().chain(&owner.key_shares).chain(&owner.guards);
+            keys.map(Bytes::len).chain(self.runs.of(txn).map(Run::bytes)).sum::<usize>()
+        };
+        let owners = self.owners.iter().filter(|(txn, _)| wanted(**txn));
+        let mut owners = Vec::from_iter(owners.map(|(txn, owner)| (bytes(*txn, owner), *txn, owner)));
+        owners.sort_unstable_by_key(|(bytes, txn, _)| (*bytes, *txn));
+        let mut total = 0;
+        let fitting = owners.into_iter().take_while(|(bytes, ..)| {
+            total += bytes;
+            total <= EXPORT_BYTES_MAX
+        });
+        fitting.map(|(_, txn, owner)| self.locks_of(txn, owner)).collect()
+    }
+
+    fn locks_of(&self, txn: TxnId, owner: &Owner) -> HeldLocks {
+        let exclusive = owner.keys.iter().filter_map(|key| {
+            let lock = self.keys.get(key)?;
+            let (_, age) = lock.holder.filter(|(holder, _)| *holder == txn)?;
+            Some((age, key.clone(), if lock.excludes_key_shares { LockMode::Removal } else { LockMode::Exclusive }))
+        });
+        let key_shares = owner.key_shares.iter().map(|key| (0, key.clone(), LockMode::KeyShare));
+        let spans = self.spans.iter().filter(|lock| lock.txn == txn && lock.waiting.is_none());
+        HeldLocks {
+            txn,
+            tenure: owner.tenure,
+            released: owner.released,
+            keys: exclusive.chain(key_shares).collect(),
+            runs: self.runs.of(txn).map(Run::export).collect(),
+            spans: spans.map(|lock| (lock.age, lock.span.clone())).collect(),
+            guards: owner.guards.iter().cloned().collect(),
+        }
+    }
+
+    /// Grants exported locks. The table must hold nothing but other locks of the same export.
+    pub(crate) fn import(&mut self, HeldLocks { txn, tenure, released, keys, runs, spans, guards }: HeldLocks) {
+        self.owners.insert(txn, Owner { tenure, released, ..Owner::default() });
+        for (age, key, mode) in keys {
+            self.take(&key, (txn, age), mode);
+        }
+        for (age, keys, excludes_key_shares) in runs {
+            self.runs.add((txn, age), &keys, excludes_key_shares);
+        }
+        self.spans.extend(spans.into_iter().map(|(age, span)| SpanLock { span, txn, age, arrival: 0, waiting: None }));
+        guards.iter().for_each(|key| self.guard(txn, key));
+    }
+}
