@@ -6,14 +6,20 @@
 //!
 //! A block is fetched before each statement that is known to need one ([`Numbers::prepare`]), so `nextval` waits only
 //! when that block runs out.
+//!
+//! In a database with [`ordered`] sequences, those with `CACHE 1` have one block for all gateways instead.
 
 mod counter;
+mod ordered;
 mod temporary;
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use counter::{is_counted_in, position, restore};
+use ordered::Batch;
+pub use ordered::serve;
 
 use crate::catalog::{Catalog, Sequence};
 use crate::error::{Error, SqlState};
@@ -22,7 +28,11 @@ use crate::storage::{Block, Database, Transaction};
 
 /// What a session knows of sequences.
 #[derive(Debug, Default)]
-pub(crate) struct Numbers(Mutex<Known>);
+pub(crate) struct Numbers {
+    known: Mutex<Known>,
+    /// False only if there are no batches and no expected rows. Most statements look at nothing else.
+    has_batches: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct Known {
@@ -34,6 +44,18 @@ struct Known {
     last: Option<u32>,
     /// By counter: `last_value` and `is_called` of temporary sequences.
     temporary: HashMap<u128, (i64, bool)>,
+    /// By counter: the values reserved from ordered sequences.
+    batches: HashMap<u128, Batch>,
+    /// The rows of the running statement, if it knows them in advance; otherwise 0.
+    expected_rows: i64,
+}
+
+impl Known {
+    fn note(&mut self, sequence: &Sequence, number: i64) -> i64 {
+        self.current.insert(sequence.id, number);
+        self.last = Some(sequence.id);
+        number
+    }
 }
 
 fn serves(block: &Block, sequence: &Sequence, epoch: u64) -> bool {
@@ -42,12 +64,44 @@ fn serves(block: &Block, sequence: &Sequence, epoch: u64) -> bool {
 
 impl Numbers {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is drawn next has to make sure of its epoch again.
     pub(crate) fn forget_epochs(&self) {
         self.known().epochs.clear();
+    }
+
+    /// Whether [`Numbers::return_unused`] may have anything to do.
+    pub(crate) fn has_batches(&self) -> bool {
+        self.has_batches.load(Ordering::Relaxed)
+    }
+
+    /// Before each statement, nested ones too. It may follow a lock wait, so its values must not be older than it is.
+    pub(crate) fn end_batches(&self) {
+        if self.has_batches() {
+            let mut known = self.known();
+            known.expected_rows = 0;
+            known.batches.values_mut().for_each(Batch::end);
+        }
+    }
+
+    /// Has the running statement reserve so many values of each ordered sequence with its first request.
+    pub(crate) fn expect_rows(&self, rows: usize) {
+        if rows > 1 {
+            self.known().expected_rows = i64::try_from(rows).unwrap_or(i64::MAX);
+            self.has_batches.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the reserved values that were not used, so that they leave no gap.
+    pub(crate) async fn return_unused(&self, database: &dyn Database) {
+        self.end_batches();
+        self.has_batches.store(false, Ordering::Relaxed);
+        let batches = std::mem::take(&mut self.known().batches);
+        for batch in batches.into_values() {
+            batch.return_unused(database).await;
+        }
     }
 
     /// DISCARD SEQUENCES.
@@ -63,7 +117,7 @@ impl Numbers {
         sequence: &Sequence,
         transaction: &mut dyn Transaction,
     ) {
-        if sequence.is_temporary() {
+        if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return;
         }
         let block = *database.sequence_blocks().of(sequence.counter).block();
@@ -76,7 +130,7 @@ impl Numbers {
 
     /// Sees to it that the gateway has a number for this session, unless another is quicker. Errors: 2200H, and those of transactions.
     pub(crate) async fn prepare(&self, database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
-        if sequence.is_temporary() {
+        if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return Ok(());
         }
         let known = self.known().epochs.get(&sequence.counter).copied();
@@ -91,7 +145,7 @@ impl Numbers {
             let _turn = stock.turn.lock().await;
             if !has_one() {
                 let old = stock.block().take();
-                let new = Box::pin(counter::take_block(database, sequence, old)).await?;
+                let new = Box::pin(counter::take_block(database, sequence, old, None)).await?;
                 *stock.block() = Some(new);
             }
         }
@@ -103,6 +157,11 @@ impl Numbers {
         if sequence.is_temporary() {
             return self.known().next_temporary(sequence).map(Some);
         }
+        if ordered::applies_to(database, sequence) {
+            let mut known = self.known();
+            let number = known.batches.get_mut(&sequence.counter).and_then(|batch| batch.next(sequence));
+            return Ok(number.map(|number| known.note(sequence, number)));
+        }
         Ok(self.draw(database, sequence))
     }
 
@@ -111,9 +170,22 @@ impl Numbers {
         loop {
             match self.try_next(database, sequence)? {
                 Some(number) => return Ok(number),
+                None if ordered::applies_to(database, sequence) => return self.draw_batch(database, sequence).await,
                 None => self.prepare(database, sequence).await?,
             }
         }
+    }
+
+    async fn draw_batch(&self, database: &dyn Database, sequence: &Sequence) -> Result<i64, Error> {
+        let (previous, count) = {
+            let mut known = self.known();
+            (known.batches.remove(&sequence.counter), known.expected_rows)
+        };
+        let (number, batch) = Box::pin(Batch::draw(database, sequence, previous, count)).await?;
+        self.has_batches.store(true, Ordering::Relaxed);
+        let mut known = self.known();
+        known.batches.insert(sequence.counter, batch);
+        Ok(known.note(sequence, number))
     }
 
     fn draw(&self, database: &dyn Database, sequence: &Sequence) -> Option<i64> {
@@ -124,9 +196,7 @@ impl Numbers {
         let block = block.as_mut().filter(|block| serves(block, sequence, epoch))?;
         let number = block.number(block.given);
         block.given += 1;
-        known.current.insert(sequence.id, number);
-        known.last = Some(sequence.id);
-        Some(number)
+        Some(known.note(sequence, number))
     }
 
     /// `setval`. Errors: 22003, and those of transactions.
@@ -146,6 +216,7 @@ impl Numbers {
         if sequence.is_temporary() {
             self.known().temporary.insert(sequence.counter, (value, called));
         } else {
+            self.known().batches.remove(&sequence.counter);
             let epoch = counter::set(database, sequence, value, called).await?;
             database.sequence_blocks().of(sequence.counter).block().take_if(|block| block.epoch < epoch);
             self.known().epochs.insert(sequence.counter, epoch);
@@ -161,7 +232,11 @@ impl Numbers {
         if sequence.is_temporary() {
             return Ok(self.known().temporary_position(sequence));
         }
-        position(database, sequence).await
+        if !ordered::applies_to(database, sequence) {
+            return position(database, sequence).await;
+        }
+        self.return_unused(database).await;
+        ordered::position(database, sequence).await
     }
 
     /// `currval`. Errors: 55000.

@@ -13,3 +13,4 @@ mod outcomes;
 pub(crate) mod roles;
 pub(crate) mod state;
 mod storage_ids;
+pub(crate) mod table_locks;

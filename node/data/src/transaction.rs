@@ -1,15 +1,10 @@
-//! A SQL session's transaction over the replica sets. This file validates catalog rows; `ddl` changes them, `routing`
-//! and `keys` place reads and writes, `scan` reads pages, `foreign_keys` locks parents, and `isolation` implements the
-//! weaker isolation levels.
-//!
-//! A statement is planned with a cached catalog. The catalog row of each table that it uses is read at the
-//! transaction's snapshot in one participating set, compared with the cached row, and validated at commit like any
-//! other read. One set suffices, because DDL writes the row in all sets with one timestamp: at the snapshot either
-//! every copy shows the change or none does, and until the outcome is known the read keeps DDL from preparing. A
-//! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
+//! A SQL session's transaction over the replica sets. `catalog_rows` validates catalog rows and `ddl` changes them;
+//! `table_locks` makes DDL and writers wait for each other. `routing` and `keys` place reads and writes, `scan` reads
+//! pages, `foreign_keys` locks parents, and `isolation` implements the weaker isolation levels.
 
 mod backfill;
 mod bulk_writes;
+mod catalog_rows;
 mod ddl;
 mod foreign_keys;
 mod id_set;
@@ -18,6 +13,7 @@ mod keys;
 mod optimistic;
 mod routing;
 mod scan;
+mod table_locks;
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -30,6 +26,7 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::parse::TableLock;
 use quorate_sql::storage::{
     DetachedView, Durability, Extents, Isolation, LockStrength, Placement, RangeRows, RangeScan, ReadCounters,
     ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
@@ -39,16 +36,14 @@ use quorate_txn::protocol::{Epoch, SetId};
 
 use crate::database::errors::{moved, session_error};
 use crate::database::state::{Access, DatabaseState};
-use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, table_key, transaction_key};
+use crate::store::catalog::{CatalogSnapshot, VersionRow, transaction_key};
 use bulk_writes::BulkWrites;
 use ddl::DdlState;
 use id_set::IdSet;
 use isolation::{WeakIsolation, changed_catalog};
 use optimistic::{Optimistic, Shortcut};
 use routing::Partial;
-
-/// How long a transaction that may hold locks waits for a table. The DDL that blocks it may be waiting for those locks.
-const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
+use table_locks::TableLockState;
 
 /// The transaction of a session.
 pub struct SessionTransaction {
@@ -75,8 +70,7 @@ pub struct SessionTransaction {
     pending: IdSet,
     /// Other rows to compare along with the pending ones, and their expected values.
     expected: Vec<(Bytes, Option<Bytes>)>,
-    /// Tables whose writers it blocks.
-    holding: IdSet,
+    tables: TableLockState,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
     /// A set that did not respond, and that the transaction continued without.
@@ -96,12 +90,14 @@ pub struct SessionTransaction {
     strict_locks: bool,
     /// The sets in which FOR UPDATE has locked rows against new children.
     explicitly_locked: Vec<SetId>,
+    /// The sets and storage ids of the parent tables that foreign key checks have locked as a whole.
+    locked_parents: Vec<(SetId, u32)>,
     /// The running statement is the whole transaction, and is not a retry.
     is_first_attempt: bool,
     /// How its first read by key may bypass the leader.
     shortcut: Option<Shortcut>,
     optimistic: Option<Optimistic>,
-    has_lock_timeout: bool,
+    lock_timeout: Option<Duration>,
     /// A statement has begun.
     has_level: bool,
     /// `None` at SERIALIZABLE.
@@ -141,6 +137,8 @@ impl SessionTransaction {
         let age = txn.age();
         let known = database.known();
         let has_lock_modes = queues && database.feature_level() >= Feature::RowLockModes.level();
+        let has_table_locks =
+            queues && access == Access::Open && database.feature_level() >= Feature::TableLocks.level();
         Self {
             database,
             access,
@@ -156,7 +154,7 @@ impl SessionTransaction {
             compared: IdSet::default(),
             pending: IdSet::default(),
             expected: Vec::new(),
-            holding: IdSet::default(),
+            tables: TableLockState::new(has_table_locks),
             read_from: None,
             found_down: None,
             wrote_to: Vec::new(),
@@ -167,10 +165,11 @@ impl SessionTransaction {
             has_lock_modes,
             strict_locks: false,
             explicitly_locked: Vec::new(),
+            locked_parents: Vec::new(),
             is_first_attempt: false,
             shortcut: None,
             optimistic: None,
-            has_lock_timeout: false,
+            lock_timeout: None,
             has_level: false,
             weak: None,
             read_mark: None,
@@ -228,124 +227,12 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// The keys of the catalog rows that are still to be compared.
-    fn pending_keys(&self) -> Vec<Bytes> {
-        self.pending_keys_and(&[])
-    }
-
-    /// [`Self::pending_keys`], followed by `others`.
-    fn pending_keys_and(&self, others: &[Bytes]) -> Vec<Bytes> {
-        let mut keys = Vec::with_capacity(self.pending.len() + self.expected.len() + others.len());
-        keys.extend(self.pending.iter().map(|table| table_key(*table)));
-        keys.extend(self.expected.iter().map(|(key, _)| key.clone()));
-        keys.extend_from_slice(others);
-        keys
-    }
-
-    /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
-    async fn compare(&mut self, set: SetId, rows: &[Option<Bytes>]) -> Result<(), Error> {
-        for (&table, row) in self.pending.iter().zip(rows) {
-            if row.as_ref() != self.known.rows.get(&table) {
-                return Err(Box::pin(self.outdated(set, table)).await);
-            }
-        }
-        if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
-            return Err(Error::retry("a sequence was set by another session"));
-        }
-        self.expected.clear();
-        self.compared.append(&mut self.pending);
-        Ok(())
-    }
-
-    /// The error for a table whose row in `set` differs from the one that the plan used. Reloads the catalog, so that a
-    /// retry succeeds.
-    async fn outdated(&self, set: SetId, table: u32) -> Error {
-        let name = self.known.catalog.relation_name(table).unwrap_or_default();
-        match self.database.refresh_catalog(set).await {
-            Err(error) => error,
-            Ok(newest) if newest.map.routing != self.known.map.routing || table == MAP => moved(),
-            Ok(_) if name.is_empty() => {
-                Error::retry("a schema on the search path was changed by a concurrent transaction")
-                    .with_hint("The transaction might succeed if retried.")
-            }
-            Ok(_) => Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
-                .with_detail("TT005: the statement was planned with the table's earlier definition.")
-                .with_hint("The transaction might succeed if retried."),
-        }
-    }
-
-    /// Reads keys of a set together with the catalog rows that are still to be compared.
-    async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
-        self.read_from.get_or_insert(set);
-        // Keys in the write buffer need no request that the catalog rows could join.
-        if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
-            return self.get_relied_on(set, keys).await.map_err(self.fail());
-        }
-        let all = self.pending_keys_and(keys);
-        let mut rows = self.get_relied_on(set, &all).await.map_err(self.fail())?;
-        let compared = all.len() - keys.len();
-        self.compare(set, &rows[..compared]).await?;
-        rows.drain(..compared);
-        Ok(rows)
-    }
-
-    fn uses(&mut self, id: u32) {
-        // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
-        let has_read_version = self.altered.is_some() && !self.ddl.merges;
-        if !has_read_version && !self.txn.is_past() && !self.compared.contains(id) {
-            self.pending.insert(id);
-        }
-    }
-
-    /// Locks catalog rows in every set, which blocks the commits of all their users. Returns whether any committed row
-    /// was newly locked.
-    async fn lock_descriptions(&mut self, mut ids: Vec<u32>) -> Result<bool, Error> {
-        ids.retain(|id| self.known.rows.contains_key(id) && !self.holding.contains(*id));
-        let keys: Vec<Bytes> = ids.iter().copied().map(table_key).collect();
-        for set in self.complete() {
-            self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
-        }
-        for id in ids {
-            self.holding.insert(id);
-        }
-        Ok(!keys.is_empty())
-    }
-
     /// Records that the transaction locks or writes in a set.
     fn writes_in(&mut self, set: SetId) {
         if self.wrote_to.last() != Some(&set) {
             self.wrote_to.retain(|known| *known != set);
             self.wrote_to.push(set);
         }
-    }
-
-    async fn compare_pending(&mut self) -> Result<(), Error> {
-        if self.pending.is_empty() {
-            return Ok(());
-        }
-        self.take_cut(false).await?;
-        // Uses a participating set, preferably one led here, which need not wait for a follower to catch up.
-        let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
-        let set = led.unwrap_or_else(|| self.reading_set());
-        if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
-            Box::pin(self.catch_up(&[set])).await?;
-        }
-        let (set, rows) = Box::pin(self.get_anywhere(set, &self.pending_keys())).await?;
-        self.compare(set, &rows).await
-    }
-
-    /// Reads catalog rows at `set`, and returns the set that responded. While no set participates, any other can
-    /// replace one that is down.
-    async fn get_anywhere(&mut self, mut set: SetId, keys: &[Bytes]) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
-        let mut others = self.instead_of(set);
-        let rows = loop {
-            match (self.txn.get_to_check(set, keys).await, others.pop()) {
-                (Err(TxnError::Unavailable { set: down }), Some(other)) => (self.found_down, set) = (Some(down), other),
-                (read, _) => break read.map_err(self.fail())?,
-            }
-        };
-        self.read_from.get_or_insert(set);
-        Ok((set, rows))
     }
 
     /// Writes the record that `txid_status` reads.
@@ -365,11 +252,13 @@ impl Transaction for SessionTransaction {
             self.database.optimism.note_conflict();
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
-        (self.has_lock_timeout, self.strict_locks) = (options.lock_timeout.is_some(), options.strict_locks);
+        self.strict_locks = options.strict_locks;
+        self.tables.begin_statement();
         self.set_lock_timeout(options.lock_timeout);
     }
 
     fn set_lock_timeout(&mut self, timeout: Option<Duration>) {
+        self.lock_timeout = timeout;
         let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
         self.txn.set_lock_limit(timeout.map_or(otherwise, LockLimit::Given));
     }
@@ -424,6 +313,7 @@ impl Transaction for SessionTransaction {
 
     fn allow_partial(&mut self, allowed: bool) {
         self.partial.allowed = allowed;
+        self.tables.end_planning();
     }
 
     fn left_out(&mut self) -> Vec<u32> {
@@ -451,7 +341,11 @@ impl Transaction for SessionTransaction {
 
     async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
         if self.altered.is_none() && self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted) {
-            return self.renew_catalog().await;
+            let is_newest = self.renew_catalog().await?;
+            if is_newest && self.tables.is_planning() {
+                self.accept_compatible_ddl();
+            }
+            return Ok(is_newest);
         }
         if self.altered.is_some() || !self.is_untouched() {
             return Ok(true);
@@ -519,13 +413,21 @@ impl Transaction for SessionTransaction {
 
     fn uses_sequence(&mut self, sequence: &Sequence) {
         self.uses(sequence.id);
+        self.check_with_statement(sequence.id);
+    }
+
+    fn uses_parent(&mut self, id: u32) {
+        self.want(id);
     }
 
     fn uses_catalog_row(&mut self, id: u32) {
         match &mut self.weak {
             // A view's rows stand for the map as well, so one of them must be a table's.
             Some(weak) if self.statement_has_table => weak.read_view.uses(id),
-            _ => self.uses(id),
+            _ => {
+                self.uses(id);
+                self.check_with_statement(id);
+            }
         }
     }
 
@@ -535,55 +437,47 @@ impl Transaction for SessionTransaction {
     }
 
     async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
-        if self.lock_descriptions(vec![table.id]).await? {
-            for set in self.complete() {
-                self.txn.catch_up(set).await.map_err(self.fail())?;
-            }
-            // Its rows are about to be read by the definition in the transaction's catalog.
-            self.uses(table.id);
-            self.compare_pending().await?;
-        }
-        Ok(())
+        self.stop_writers(table.id).await
     }
 
     fn meets_ddl(&self) -> bool {
-        self.altered.is_some() || self.database.held.any()
+        self.altered.is_some() || self.database.held.any() || self.database.table_locks.has_blocks()
+    }
+
+    fn try_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
+        self.try_use_tables(tables, writes)
+    }
+
+    async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
+        self.lock_explicitly(table.id, mode, wait).await
+    }
+
+    fn yield_to_writers(&mut self) {
+        self.tables.yields = true;
     }
 
     async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
-        for table in tables {
-            if self.altered.is_some()
-                && self.known.catalog.table_by_id(table.id).is_some_and(|old| old.version != table.version)
-            {
-                self.hold_writers(table).await?;
-            }
-        }
-        let held = tables
-            .iter()
-            .flat_map(|table| table.with_related())
-            .find(|table| self.database.held.contains(*table) && !self.holding.contains(*table));
-        let Some(held) = held.filter(|_| writes) else { return Ok(false) };
-        let waiting = self.database.await_table(held, self.reading_set());
-        if self.is_untouched() {
-            return waiting.await.map(|()| true);
-        }
-        tokio::time::timeout(BLOCKED_TABLE_TIMEOUT, waiting).await.unwrap_or(Ok(())).map(|()| false)
+        self.use_tables(tables, writes).await
     }
 
     async fn confirm_tables(&mut self) -> Result<(), Error> {
         // So that a duplicate among its rows is this statement's error.
         self.txn.await_staging().await.map_err(self.fail())?;
         // A writing transaction compares once, at the end, which saves a message per statement.
-        if self.wrote_to.is_empty() { self.compare_pending().await } else { Ok(()) }
+        if self.wrote_to.is_empty() { self.compare_pending().await } else { self.check_unseen_rows().await }
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
         self.txn.read_as_of(self.read_mark.filter(|_| mode == ReadMode::Client).map(|mark| mark.0));
+        if mode == ReadMode::Claim || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
+            self.will_write(keys).await?;
+        }
         self.get_keys(keys, mode).await
     }
 
     async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
         self.txn.read_as_of(None);
+        self.will_write(keys).await?;
         self.lock_two_steps(keys, next).await
     }
 
@@ -593,6 +487,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
+        self.will_write(keys).await?;
         self.lock_scanned_keys(keys, strength).await
     }
 
@@ -620,7 +515,7 @@ impl Transaction for SessionTransaction {
     }
 
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         if !wait {
             self.txn.set_lock_limit(LockLimit::Given(Duration::ZERO));
         }
@@ -635,7 +530,7 @@ impl Transaction for SessionTransaction {
         self.txn.read_as_of(self.read_mark.filter(|_| scan.client).map(|mark| mark.0));
         let in_view = scan.client && self.weak.is_some();
         if !in_view {
-            self.relies_on_map().await;
+            self.relies_on_map().await?;
         }
         let sets = self.sets(scan.placement).await?;
         let is_long = sets.len() > 1 && !scan.short;
@@ -665,7 +560,10 @@ impl Transaction for SessionTransaction {
 
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
         self.txn.read_as_of(None);
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
+        if self.tables.note_write(&key) {
+            self.relies_on_map().await?;
+        }
         self.bulk_writes.note(&key);
         match placement {
             Placement::Duplicate => self.put_everywhere(key, value, insert).await,
@@ -704,7 +602,7 @@ impl Transaction for SessionTransaction {
             return Err(Error::read_only("txid_current()"));
         }
         if !self.recorded {
-            self.relies_on_map().await;
+            self.relies_on_map().await?;
             if let Err(error) = Box::pin(self.database.note_losses(&self.known)).await {
                 tracing::debug!(database = self.database.name, %error, "cannot record the loss of a replica set yet; \
                      will retry");
@@ -795,13 +693,15 @@ impl Transaction for SessionTransaction {
         if self.has_written() && is_refused(self.database.durability.of_commits()) {
             return Err(Durability::refusal("COMMIT"));
         }
+        self.end_last_statement();
         self.compare_pending().await?;
         if self.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
             Box::pin(self.end_optimism()).await?;
         }
-        if let Some(altered) = self.altered.clone() {
-            Box::pin(self.prepare_ddl(altered)).await?;
-        }
+        let has_compatible_ddl = match self.altered.clone() {
+            Some(altered) => Box::pin(self.prepare_ddl(altered)).await?,
+            None => false,
+        };
         let catalog = self.own_catalog();
         let fail = |error| session_error(error, &catalog, &self.database.router);
         // Only a transaction with a record can be looked up. For others, a participant that never saw them would report
@@ -823,16 +723,21 @@ impl Transaction for SessionTransaction {
             if let Err(error) = Box::pin(self.database.refresh_catalog(set)).await {
                 tracing::debug!(database = self.database.name, %error, "cannot refresh the catalog yet; will retry");
             }
-            if self.queues {
-                Box::pin(self.database.announce_catalog(self.known.version.version + 1)).await;
+            let version = self.known.version.version + 1;
+            if has_compatible_ddl {
+                Box::pin(self.database.announce_catalog_reliably(version)).await;
+            } else if self.queues {
+                Box::pin(self.database.announce_catalog(version)).await;
             }
         }
+        self.tables.release().await;
         self.bulk_writes.request_samples(&self.database.board.estimates);
         Ok(())
     }
 
     async fn rollback(self: Box<Self>) {
         self.txn.end().await;
+        self.tables.release().await;
     }
 
     fn age(&self) -> u64 {

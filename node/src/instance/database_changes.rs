@@ -65,7 +65,7 @@ fn refusal(refused: &Refused) -> Error {
     }
 }
 
-fn definition(NewDatabase { info, owner, template, isolation }: NewDatabase) -> Definition {
+fn definition(NewDatabase { info, owner, template, isolation, has_ordered_sequences }: NewDatabase) -> Definition {
     let default = Locale::default();
     let locale = recorded::Locale {
         collate: Some(info.locale.collate).filter(|name| *name != default.collate),
@@ -83,7 +83,7 @@ fn definition(NewDatabase { info, owner, template, isolation }: NewDatabase) -> 
         storage::Isolation::RepeatableRead => Some(Isolation::RepeatableRead),
         storage::Isolation::Serializable => None,
     };
-    Definition { name: info.name, owner, template, isolation, options }
+    Definition { name: info.name, owner, template, isolation, options, has_ordered_sequences }
 }
 
 impl DatabaseChanges {
@@ -236,6 +236,7 @@ impl Databases for DatabaseChanges {
                 connection_limit: options.connection_limit,
                 is_template: options.is_template,
                 allows_connections: options.allows_connections,
+                has_ordered_sequences: options.has_ordered_sequences,
                 by,
             },
         };

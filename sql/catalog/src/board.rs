@@ -34,6 +34,8 @@ pub enum LockTarget {
     Advisory(AdvisoryLock),
     /// A session waits for a row by waiting for the transaction that locked it, as in PostgreSQL.
     Transaction(u64),
+    /// A table or sequence by its OID, and the mode's name.
+    Relation(u32, &'static str),
 }
 
 /// A row of `pg_locks`.

@@ -7,6 +7,7 @@
 mod described;
 mod known;
 mod shared;
+mod units;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ pub use described::Described;
 use known::{KNOWN, Kind, LEVELS, find};
 pub use known::{SERVER_VERSION, needs_superuser};
 pub use shared::{AppliedClauses, SharedSettings};
+use units::{kilobytes, milliseconds, print_milliseconds, seconds};
 
 /// What is said of the current transaction: it ends with that, however it is said, and RESET ALL leaves it alone.
 const OF_TRANSACTION: [&str; 3] = ["transaction_deferrable", "transaction_isolation", "transaction_read_only"];
@@ -584,6 +586,14 @@ impl Values {
                 format!("invalid value for parameter \"{}\": \"{value}\"", known.name),
             )
         };
+        let within = |number: i64, least: i64, most: i64| {
+            if (least..=most).contains(&number) {
+                return Ok(number.to_string());
+            }
+            let name = known.name;
+            let message = format!("{number} is outside the valid range for parameter \"{name}\" ({least} .. {most})");
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        };
         let text = match known.kind {
             Kind::Text => value.to_owned(),
             Kind::Name => shown_name(value),
@@ -598,16 +608,10 @@ impl Values {
                 )
             })?)
             .to_owned(),
-            Kind::Int(least, most) => {
-                let number: i64 = value.trim().parse().map_err(|_| invalid())?;
-                if !(least..=most).contains(&number) {
-                    let message = format!(
-                        "{number} is outside the valid range for parameter \"{}\" ({least} .. {most})",
-                        known.name
-                    );
-                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-                }
-                number.to_string()
+            Kind::Int(least, most) => within(value.trim().parse().map_err(|_| invalid())?, least, most)?,
+            Kind::Kilobytes => {
+                let hint = "Valid units for this parameter are \"B\", \"kB\", \"MB\", \"GB\", and \"TB\".";
+                within(kilobytes(value).ok_or_else(|| invalid().with_hint(hint))?, 0, i32::MAX.into())?
             }
             Kind::Real(least, most) => {
                 let number =
@@ -732,41 +736,6 @@ fn boolean(text: &str) -> Option<bool> {
         "off" | "false" | "no" | "0" | "f" | "n" => Some(false),
         _ => None,
     }
-}
-
-/// `5s`, `100`, `1min`, `1.5h` in milliseconds.
-fn milliseconds(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let factor = match unit {
-        "us" => 0.001,
-        "" | "ms" => 1.0,
-        "s" => 1_000.0,
-        "min" => 60_000.0,
-        "h" => 3_600_000.0,
-        "d" => 86_400_000.0,
-        _ => return None,
-    };
-    let value = number.trim().parse::<f64>().ok()? * factor;
-    (0.0..=2_147_483_647.0).contains(&value).then(|| value.round() as u64)
-}
-
-/// Of a time that is in seconds unless it has a unit; rounded as by PostgreSQL.
-fn seconds(text: &str) -> Option<u32> {
-    let factor = if text.contains(|c: char| c.is_ascii_alphabetic()) { 1.0 } else { 1000.0 };
-    let seconds = (milliseconds(text)? as f64 * factor / 1000.0).round_ties_even();
-    (seconds <= known::SECONDS_MAX.into()).then_some(seconds as u32)
-}
-
-/// As PostgreSQL prints times: in the largest unit that fits.
-fn print_milliseconds(value: u64) -> String {
-    for (size, unit) in [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")] {
-        if value > 0 && value.is_multiple_of(size) {
-            return format!("{}{unit}", value / size);
-        }
-    }
-    if value == 0 { "0".to_owned() } else { format!("{value}ms") }
 }
 
 #[cfg(test)]

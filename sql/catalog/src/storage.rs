@@ -25,7 +25,7 @@ use bytes::Bytes;
 pub use blocks::Block;
 pub use blocks::SequenceBlocks;
 pub use extents::{Extent, Extents};
-pub use gateways::Gateways;
+pub use gateways::{Gateways, HeldTable};
 pub use isolation::{DetachedView, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions};
 pub use marks::WriteMark;
 pub use pages::Pages;
@@ -35,6 +35,7 @@ pub use ranges::{RangeRows, RangeScan, ReadCounters};
 use crate::catalog::{Catalog, Distribution, Index, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::key;
+use crate::parse::TableLock;
 pub use crate::settings::Isolation;
 use crate::table_statistics::{Purpose, TableStatistics};
 use crate::value::Value;
@@ -220,6 +221,10 @@ pub trait Database: Send + Sync {
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         self.gateways().board().estimates.get(table.storage_id, Purpose::Planning)
     }
+    /// Whether the values of sequences with `CACHE 1` increase across gateways.
+    fn has_ordered_sequences(&self) -> bool {
+        false
+    }
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;
 }
@@ -374,6 +379,10 @@ pub trait Transaction: Send {
     fn uses_table(&mut self, table: &Table);
     /// As [`Self::uses_table`].
     fn uses_sequence(&mut self, sequence: &Sequence);
+    /// Includes the table of this id in the next [`Self::await_tables`]. The statement will check foreign keys to it.
+    fn uses_parent(&mut self, id: u32) {
+        let _ = id;
+    }
     /// As [`Self::uses_table`], for a catalog row that decided how a name was resolved. The row may be absent.
     fn uses_catalog_row(&mut self, id: u32);
     /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.
@@ -384,12 +393,26 @@ pub trait Transaction: Send {
         let _ = table;
         Ok(())
     }
-    /// Whether [`Self::await_tables`] may have anything to do. Costs nothing.
+    /// Whether the transaction has DDL, or other DDL may make it wait. Costs nothing.
     fn meets_ddl(&self) -> bool {
         false
     }
-    /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered, who could only spoil it. If the statement
-    /// `writes`, waits while another holds any, rather than work for a commit that would be refused. `Ok(true)`: call `catalog` and plan again.
+    /// Does the work of [`Self::await_tables`] if that needs no wait, and returns whether it did.
+    fn try_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
+        let _ = (tables, writes);
+        !self.meets_ddl()
+    }
+    /// LOCK TABLE, as far as it concerns DDL and the writers below SERIALIZABLE. 55P03 if it would have to wait and may
+    /// not `wait`; 40001 if the table was changed meanwhile.
+    async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
+        let _ = (table, mode, wait);
+        Ok(())
+    }
+    /// Declares that the running statement's DDL should wait for open writers without keeping new ones waiting.
+    fn yield_to_writers(&mut self) {}
+    /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered. If the
+    /// statement `writes`, waits for other DDL on them, and below SERIALIZABLE makes later DDL wait in turn. The same
+    /// applies to the sequences declared so far. `Ok(true)`: call `catalog` and plan again.
     async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
         let _ = (tables, writes);
         Ok(false)

@@ -1,4 +1,4 @@
-//! Which sessions wait for which, for rows or for advisory locks, as far as gateways and replica sets answer.
+//! Which sessions wait for which, for rows, tables or advisory locks, as far as gateways and replica sets answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use futures::StreamExt;
 
 use super::Coordination;
 use crate::board::{Answer, Lock, LockTarget, Question, Standing, Token};
+use crate::storage::HeldTable;
 
 pub(super) struct Waiting {
     sessions: BTreeMap<Token, Standing>,
@@ -39,15 +40,19 @@ impl Waiting {
     }
 
     /// What all sessions hold and wait for.
-    pub(super) fn locks(&self) -> Vec<Lock> {
+    pub(super) fn locks(&self, tables: &[HeldTable]) -> Vec<Lock> {
         let mut locks = Vec::new();
         for session in self.sessions.values() {
             let own = Some(session.transaction).filter(|id| *id != 0);
             let held = session.held.iter().copied().map(LockTarget::Advisory).chain(own.map(LockTarget::Transaction));
-            let holders = self.for_rows.iter().filter(|(waits, _)| Some(*waits) == own).map(|(_, holder)| *holder);
+            let tables = tables.iter().filter(|table| Some(table.transaction) == own);
+            let waits_for_row = tables.clone().all(|table| table.is_granted);
+            let waits = self.for_rows.iter().filter(|(waits, _)| waits_for_row && Some(*waits) == own);
+            let holders = waits.map(|(_, holder)| *holder);
             let holders = BTreeSet::from_iter(holders).into_iter().map(LockTarget::Transaction);
             let wanted = session.wanted.map(LockTarget::Advisory).into_iter().chain(holders);
             let all = held.map(|target| (target, true)).chain(wanted.map(|target| (target, false)));
+            let all = all.chain(tables.map(|it| (LockTarget::Relation(it.relation, it.mode), it.is_granted)));
             locks.extend(all.map(|(target, is_granted)| Lock { process_id: session.process_id, target, is_granted }));
         }
         locks.sort_by_key(|lock| lock.process_id);

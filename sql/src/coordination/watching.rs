@@ -57,6 +57,6 @@ impl Coordination {
     }
 
     pub(crate) async fn locks(&self) -> Vec<Lock> {
-        self.waiting().await.locks()
+        self.waiting().await.locks(&self.database.gateways().table_locks().await)
     }
 }

@@ -40,6 +40,9 @@ pub(crate) async fn run(
         Change::Truncate { .. } => Some(Box::pin(Truncation::begin(&statement.change, run, transaction)).await?),
         _ => None,
     };
+    if alone && (statement.concurrently || matches!(statement.change, Change::CreateIndex { .. })) {
+        transaction.yield_to_writers();
+    }
     store.set_scope(scope);
     let result = match (&statement.change, &run.plan.table_query) {
         (Change::CreateTable(create), Some(query)) => {

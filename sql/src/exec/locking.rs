@@ -119,7 +119,9 @@ pub(crate) async fn lock_tables(
         if table.is_temporary() {
             continue;
         }
-        lock_table(table, statement.mode, statement.waits, transaction).await.map_err(|mut error| {
+        // A dump reads one snapshot, which DDL cannot disturb.
+        let keeps_ddl_out = statement.mode != TableLock::AccessShare || !run.context.read_only;
+        lock_table(table, statement, keeps_ddl_out, transaction).await.map_err(|mut error| {
             if error.code == SqlState::LOCK_NOT_AVAILABLE && !statement.waits {
                 error.message = format!("could not obtain lock on relation \"{}\"", table.name);
             }
@@ -130,11 +132,12 @@ pub(crate) async fn lock_tables(
 }
 
 /// PostgreSQL's table of conflicts comes of three gates, each a key that is shared or not, and of the table's rows as a range: the strong modes share
-/// that, and ROW EXCLUSIVE locks a key of its own in it, as any writer does.
+/// that, and ROW EXCLUSIVE locks a key of its own in it, as any writer does. Writers below SERIALIZABLE are waited for
+/// before the range is locked, because one replica set after the other could deadlock with them.
 async fn lock_table(
     table: &Table,
-    mode: TableLock,
-    waits: bool,
+    &LockTables { mode, waits, .. }: &LockTables,
+    keeps_ddl_out: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let (gates, shared) = match mode {
@@ -149,11 +152,15 @@ async fn lock_table(
     let (rows, mut keys) = (key::storage_prefix(table.storage_id), Vec::new());
     keys.extend(gates.map(|gate| SystemRow::gate(table.id, gate)).map(|row| (row.placement, row.key)));
     if mode == TableLock::RowExclusive {
+        transaction.lock_table(table, mode, waits).await?;
         keys.push((Placement::Slot(0), [&rows[..], &rand::random::<u128>().to_be_bytes()].concat().into()));
     }
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
     let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
     transaction.get(&keys, ReadMode::Lock(RowLock { strength, if_locked, ..RowLock::EXCLUSIVE })).await?;
+    if keeps_ddl_out && mode != TableLock::RowExclusive {
+        transaction.lock_table(table, mode, waits).await?;
+    }
     if mode >= TableLock::Share {
         transaction.lock_range(Placement::AllSlots, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
     }

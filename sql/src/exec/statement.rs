@@ -17,6 +17,7 @@ use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Role, SetDefault, SetValue, Statement};
+use crate::plan::write::InsertSource;
 use crate::plan::{Body, Plan};
 use crate::settings::check_privilege;
 use crate::storage::{Database, Durability, Transaction, TransactionOptions, current_catalog, repeated};
@@ -90,18 +91,25 @@ pub(crate) async fn catalog_holds(
     transaction: &mut dyn Transaction,
 ) -> Result<bool, Error> {
     if let Ok(plan) = planned
-        && transaction.meets_ddl()
+        && !transaction.try_tables(&plan.tables, plan.effects.writes_or_locks())
         && transaction.await_tables(&plan.tables, plan.effects.writes_or_locks()).await?
     {
         return Ok(false);
     }
     match planned {
         // Its data come once, so it cannot be repeated with another catalog.
-        Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => transaction.catalog_is_newest().await,
+        Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(catalog_holds_for_copy(plan, transaction)).await,
         Ok(plan) if !plan.shows_catalog => Ok(true),
         // Errors, and answers about tables, must not come from an outdated catalog.
         _ => transaction.catalog_is_current().await,
     }
+}
+
+/// COPY cannot be retried when it meets DDL later, so it waits for the parents of its foreign keys now.
+async fn catalog_holds_for_copy(plan: &Plan, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+    let keys = plan.tables.iter().flat_map(|table| &table.foreign_keys);
+    keys.for_each(|key| transaction.uses_parent(key.parent));
+    Ok(!transaction.await_tables(&[], true).await? && transaction.catalog_is_newest().await?)
 }
 
 /// Has the transaction validate the parts of the catalog that a plan rests on.
@@ -133,6 +141,10 @@ pub(crate) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Er
     {
         return error;
     }
+    // A new enum label fails no validation at READ COMMITTED.
+    if error.code == SqlState::DATA_CORRUPTED && matches!(transaction.catalog_is_newest().await, Ok(false)) {
+        return Error::retry("the catalog was changed by a concurrent transaction");
+    }
     match transaction.validate().await {
         Ok(()) => error,
         Err(stale) => stale,
@@ -159,8 +171,17 @@ async fn prepare_numbers(run: &Run, mode: Mode, transaction: &mut dyn Transactio
     let (plan, numbers, database) = (&run.plan, &run.context.remembered.numbers, &*run.context.database);
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
     numbers.forget_epochs();
+    plan.sequences.iter().for_each(|sequence| transaction.uses_sequence(sequence));
+    if !plan.sequences.is_empty() && !transaction.try_tables(&[], false) {
+        transaction.await_tables(&[], false).await?;
+    }
+    if let Body::Insert(insert) = &plan.body
+        && let InsertSource::Rows(rows) = &insert.source
+        && !plan.effects.calls_routines
+    {
+        numbers.expect_rows(rows.count());
+    }
     for sequence in &plan.sequences {
-        transaction.uses_sequence(sequence);
         if only_inserts && mode.alone && !mode.repeated && !plan.effects.calls_routines {
             numbers.presume_epoch(database, sequence, transaction);
         }
@@ -188,6 +209,7 @@ pub(crate) async fn perform(
     if run.plan.effects.calls_routines {
         run.ensure_read_point(transaction);
     }
+    run.context.remembered.numbers.end_batches();
     if !run.plan.sequences.is_empty() || run.plan.shows_catalog {
         Box::pin(prepare_numbers(run, mode, transaction)).await?;
     }

@@ -16,7 +16,7 @@ use crate::storage::{
 /// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
 /// order from all gateways.
 const BRISK: Duration = Duration::from_millis(500);
-const BLOCK_MAX: i64 = 1 << 14;
+pub(super) const BLOCK_MAX: i64 = 1 << 14;
 /// The least where each block costs an epoch.
 const BLOCK_RELAXED: i64 = 1 << 12;
 /// No gateway takes more than one in so many of the numbers that are left, so that others do not run out while it has plenty.
@@ -28,7 +28,7 @@ struct Counter {
     /// `last` is taken; else it comes next.
     called: bool,
     epoch: u64,
-    /// Counts the writes.
+    /// Counts the writes, except those by which the server of an ordered sequence continues its own block.
     serial: u64,
 }
 
@@ -58,9 +58,12 @@ impl Counter {
         row.write(Some(encode(&self.epoch)), transaction).await
     }
 
-    async fn commit(self, sequence: &Sequence, mut transaction: Box<dyn Transaction>) -> Result<(), Error> {
-        let value = encode(&Counter { serial: self.serial + 1, ..self });
-        SystemRow::counter(sequence.counter).write(Some(value), &mut *transaction).await?;
+    async fn commit(self, sequence: &Sequence, transaction: Box<dyn Transaction>) -> Result<(), Error> {
+        Counter { serial: self.serial + 1, ..self }.store(sequence, transaction).await
+    }
+
+    async fn store(self, sequence: &Sequence, mut transaction: Box<dyn Transaction>) -> Result<(), Error> {
+        SystemRow::counter(sequence.counter).write(Some(encode(&self)), &mut *transaction).await?;
         transaction.commit().await
     }
 }
@@ -75,28 +78,40 @@ pub(super) async fn epoch(database: &dyn Database, sequence: &Sequence) -> Resul
     .await
 }
 
-/// `last_value` and `is_called`.
+/// The stored `last_value` and `is_called`, and the serial of the write that stored them.
+pub(super) async fn stored(database: &dyn Database, sequence: &Sequence) -> Result<((i64, bool), u64), Error> {
+    read(database, sequence, || None).await.map(|counter| ((counter.last, counter.called), counter.serial))
+}
+
+/// `last_value` and `is_called`, as far as this gateway knows.
 pub(crate) async fn position(database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
+    let own = || *database.sequence_blocks().of(sequence.counter).block();
+    read(database, sequence, own).await.map(|counter| (counter.last, counter.called))
+}
+
+async fn read(database: &dyn Database, sequence: &Sequence, own: impl Fn() -> Option<Block>) -> Result<Counter, Error> {
     repeated(|| async {
-        let own = *database.sequence_blocks().of(sequence.counter).block();
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let counter = Counter::read(sequence, own, ReadMode::Snapshot, &mut *transaction).await?;
-        transaction.commit().await.map(|()| (counter.last, counter.called))
+        let counter = Counter::read(sequence, own(), ReadMode::Snapshot, &mut *transaction).await?;
+        transaction.commit().await.map(|()| counter)
     })
     .await
 }
 
-/// Takes the next block in the place of `old`, from which nothing may be given any more.
+/// Takes the next block in the place of `old`, from which nothing may be given any more. The server of an ordered
+/// sequence passes the number of values that are `requested` from it.
 pub(super) async fn take_block(
     database: &dyn Database,
     sequence: &Sequence,
     old: Option<Block>,
+    requested: Option<i64>,
 ) -> Result<Block, Error> {
     let steps @ Steps { increment, min, max, cycle, cache } = sequence.steps;
     let (beginning, end, word) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
-    let brisk = old.filter(|old| old.given == old.size && old.taken_at.elapsed() < BRISK);
+    let brisk = old.filter(|old| (old.given == old.size || requested.is_some()) && old.taken_at.elapsed() < BRISK);
     let least = if database.durability() == Durability::Synced { cache } else { cache.max(BLOCK_RELAXED) };
-    let wanted = brisk.map_or(1, |old| old.size.saturating_mul(2).min(BLOCK_MAX)).max(least);
+    let wanted =
+        brisk.map_or(1, |old| old.size.saturating_mul(2).min(BLOCK_MAX)).max(least).max(requested.unwrap_or(1));
     let block = repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter = Counter::read(sequence, old, ReadMode::EXCLUSIVE, &mut *transaction).await?;
@@ -117,10 +132,12 @@ pub(super) async fn take_block(
         };
         let share = (i128::from(end) - i128::from(first)) / i128::from(increment) / SHARE;
         let size = i64::try_from(share).unwrap_or(i64::MAX).clamp(1, wanted);
-        let (epoch, serial) = (counter.epoch, counter.serial + 1);
+        let continues = requested.is_some() && old.is_some_and(|old| old.serial == counter.serial);
+        counter.serial += u64::from(!continues);
+        let Counter { epoch, serial, .. } = counter;
         let block = Block { steps, epoch, serial, first, size, given: 0, taken_at: Instant::now() };
         (counter.last, counter.called) = (block.number(size - 1), true);
-        match counter.commit(sequence, transaction).await {
+        match counter.store(sequence, transaction).await {
             Err(error) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
                 Err(Error::retry(format!("could not allocate values from sequence \"{}\"", sequence.name)))
             }

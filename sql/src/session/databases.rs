@@ -108,6 +108,9 @@ impl Session {
             let message = format!("too many connections for database \"{name}\"");
             return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, message));
         }
+        if self.database.has_ordered_sequences() {
+            self.settings.preset("quorate.sequences", "ordered");
+        }
         if own.locale != Locale::default() {
             self.settings.preset("lc_collate", &own.locale.collate);
             self.settings.preset("lc_ctype", &own.locale.ctype);
@@ -245,7 +248,9 @@ impl Session {
             self.await_no_sessions(databases, "source database", source).await?;
         }
         let template = (!template.is_builtin).then_some(template.oid);
-        let new = NewDatabase { info, owner, template, isolation: self.database_isolation().await? };
+        let (isolation, has_ordered_sequences) =
+            (self.database_isolation().await?, create.options.has_ordered_sequences);
+        let new = NewDatabase { info, owner, template, isolation, has_ordered_sequences };
         let (cancel, mut deadline) = (self.cancel.clone(), self.deadline());
         let interrupt = async move {
             let never = pin!(std::future::pending::<std::convert::Infallible>());

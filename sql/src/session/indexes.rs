@@ -3,6 +3,7 @@
 mod bulk;
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bulk::{PassEnd, fill_pass};
@@ -17,7 +18,7 @@ use crate::catalog::OutdatedObject;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
-use crate::storage::{Placement, repeated};
+use crate::storage::{Placement, TransactionOptions, repeated};
 
 /// Most rows that a build locks at once; their writers wait for one commit of so many entries.
 const ROWS_AT_ONCE: usize = 512;
@@ -66,7 +67,7 @@ impl Session {
             .await
             {
                 Ok(false) => Ok(false),
-                filled => self.end_build(&build, filled.map(drop)).await.map(|()| true),
+                filled => self.end_build(&build, filled.map(drop), None).await.map(|()| true),
             }
         })
     }
@@ -89,22 +90,54 @@ impl Session {
     }
 
     /// Builds what this session has begun. Errors as of [`Session::continue_build`]; an interrupt takes the index back too.
-    pub(super) async fn build_index(&mut self, build: Build, deadline: Option<&mut Deadline>) -> Result<(), Error> {
+    pub(super) async fn build_index(&mut self, build: Build, mut deadline: Option<&mut Deadline>) -> Result<(), Error> {
         let (context, timer) = (self.own_context(), &*self.environment.timer);
         let filled = {
             let work = pin!(fill(build.clone(), None, &context, timer));
-            interruptible(&self.cancel, deadline, None, work)
+            interruptible(&self.cancel, deadline.as_deref_mut(), None, work)
                 .await
                 .unwrap_or_else(|interrupt| Err(interrupted(interrupt)))
         };
-        self.end_build(&build, filled.map(drop)).await
+        // The deadline may be the reason for the rollback.
+        let deadline = deadline.filter(|_| filled.is_ok());
+        self.end_build(&build, filled.map(drop), deadline).await
     }
 
-    async fn end_build(&mut self, build: &Build, filled: Result<(), Error>) -> Result<(), Error> {
-        let (database, timer) = (&*self.database, &*self.environment.timer);
+    /// Commits the end of a build. Its wait for open writers can be interrupted, and the commit cannot.
+    async fn commit_end(
+        &mut self,
+        build: &Build,
+        is_complete: bool,
+        deadline: Option<&mut Deadline>,
+    ) -> Result<bool, Error> {
+        let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
+        let mut transaction = self.database.begin(&options)?;
+        transaction.set_lock_timeout(self.settings.view().lock_timeout());
+        let is_there = {
+            let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
+            interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupted)??
+        };
+        transaction.commit().await.map(|()| is_there)
+    }
+
+    async fn end_build(
+        &mut self,
+        build: &Build,
+        filled: Result<(), Error>,
+        mut deadline: Option<&mut Deadline>,
+    ) -> Result<(), Error> {
+        // A request that has cancelled the backfill must not cancel its rollback.
+        self.cancel.clear();
         let ended = match &filled {
             Err(error) if ends_transaction(error) => Err(error.clone()),
-            _ => persist(timer, || build.end(filled.is_ok(), database)).await,
+            _ => loop {
+                let ended = self.commit_end(build, filled.is_ok(), deadline.as_deref_mut()).await;
+                self.transaction_id.store(0, Ordering::Relaxed);
+                if !ended.as_ref().is_err_and(may_be_repeated) {
+                    break ended;
+                }
+                self.environment.timer.sleep(PAUSE).await;
+            },
         };
         match ended {
             Ok(true) => Ok(()),

@@ -66,6 +66,13 @@ impl Session {
         }
     }
 
+    /// Returns the values of ordered sequences that statements have reserved and not used.
+    pub(super) async fn return_sequence_values(&mut self) {
+        if self.remembered.numbers.has_batches() {
+            Box::pin(self.remembered.numbers.return_unused(&*self.database)).await;
+        }
+    }
+
     /// For what is kept until the commit: the transaction is open from now on, and cannot be begun anew unseen.
     pub(super) fn enlist(&mut self) -> Result<(), Error> {
         self.open()?;

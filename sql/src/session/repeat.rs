@@ -4,6 +4,7 @@
 //! writes are taken back and it runs again, at a new moment and with the locks that it has.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use super::prepared::Compiled;
 use super::statement::{Attempted, HELD_BACK_BYTES_MAX, Surroundings, backoff, finish, plan};
@@ -13,6 +14,8 @@ use crate::cancel::within;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::Run;
+use crate::exec::deferred::clear_doubts;
+use crate::exec::routines::TopLevel;
 use crate::exec::statement::{Outcome, perform, valid};
 use crate::storage::Isolation;
 use crate::value::Value;
@@ -78,6 +81,51 @@ pub(super) async fn repeatably(
         // Its read point must not outlast the attempt.
         drop(run);
         run = plan(compiled, parameters, &again, open).await?;
+    }
+}
+
+/// Checks the deferred constraints and fires the deferred triggers. In a READ COMMITTED block, that is retried like a
+/// statement. Returns the triggers' changes to the session.
+pub(super) async fn check_deferred(mut surroundings: Surroundings, open: &mut Open) -> Result<Arc<TopLevel>, Error> {
+    let (remembered, savepoint) = (surroundings.remembered.clone(), surroundings.savepoint);
+    let marks = (remembered.deferred().mark(), remembered.coordination.mark(), remembered.routines.checkpoint());
+    let is_retried = !open.is_alone
+        && surroundings.settings.isolation() == Isolation::ReadCommitted
+        && surroundings.database.require("READ COMMITTED").is_ok();
+    if is_retried {
+        open.transaction.savepoint(savepoint);
+    }
+    let mut attempt = 1;
+    loop {
+        if is_retried {
+            open.transaction.begin_statement(surroundings.statement_options());
+        }
+        open.transaction.allow_partial(false);
+        open.transaction.read_as_of(None);
+        let context = surroundings.context(&open.transaction.catalog().await?, open.began);
+        let Err(error) = clear_doubts(true, &context, &mut *open.transaction).await else {
+            if is_retried {
+                open.transaction.release(savepoint);
+            }
+            return Ok(context.top_level.clone());
+        };
+        let error = valid(error, &mut *open.transaction).await;
+        let may_retry = is_retried && error.is_retryable() && attempt < ATTEMPTS_MAX;
+        if !may_retry || remembered.coordination.wanted().is_some() {
+            return Err(error);
+        }
+        if open.transaction.rollback_to(savepoint).await.is_err() {
+            return Err(error);
+        }
+        remembered.deferred().restore(&marks.0);
+        remembered.coordination.restore(marks.1);
+        remembered.routines.roll_back_to(savepoint, &mut *open.transaction);
+        remembered.routines.rewind(&marks.2);
+        (attempt, surroundings.repeated) = (attempt + 1, true);
+        if let Some(pause) = backoff(attempt) {
+            remembered.coordination.timer.sleep(pause).await;
+        }
+        open.transaction.restart_statement().await?;
     }
 }
 

@@ -84,6 +84,17 @@ impl Surroundings {
         Mode { alone: self.alone, repeated: self.repeated, start }
     }
 
+    pub(super) fn statement_options(&self) -> StatementOptions {
+        StatementOptions {
+            isolation: self.settings.isolation(),
+            lock_timeout: self.settings.lock_timeout(),
+            alone: self.alone,
+            repeated: self.repeated,
+            locks_tables: false,
+            strict_locks: self.settings.strict_locks(),
+        }
+    }
+
     pub(super) fn context(&self, catalog: &Arc<Catalog>, began: i64) -> StatementContext {
         let mut format = self.settings.format().clone();
         format.now = Some(began);
@@ -151,7 +162,7 @@ impl Session {
     ) -> BoxFuture<'a, Result<Execution, Error>> {
         Box::pin(async move {
             self.begin_statement(compiled, false);
-            match self.run_or_fail(compiled, parameters, end).await {
+            let result = match self.run_or_fail(compiled, parameters, end).await {
                 Ok(execution) => {
                     self.release_locks().await;
                     Ok(execution)
@@ -160,7 +171,9 @@ impl Session {
                     self.fail(&error).await;
                     Err(error)
                 }
-            }
+            };
+            self.return_sequence_values().await;
+            result
         })
     }
 
@@ -444,11 +457,10 @@ pub(super) async fn plan(
     open: &mut Open,
 ) -> Result<Box<Run>, Error> {
     let Surroundings { settings, alone, repeated, .. } = surroundings;
-    let (isolation, lock_timeout) = (settings.isolation(), settings.lock_timeout());
     let (alone, repeated, locks_tables) = (*alone, *repeated, matches!(*compiled.parsed.statement, Statement::Lock(_)));
-    let strict_locks = settings.strict_locks();
-    let options = StatementOptions { isolation, lock_timeout, alone, repeated, locks_tables, strict_locks };
-    open.transaction.begin_statement(options);
+    let isolation = settings.isolation();
+    open.transaction.begin_statement(StatementOptions { locks_tables, ..surroundings.statement_options() });
+    open.is_alone = alone;
     surroundings.remembered.routines.drop_unused_marks(&mut *open.transaction);
     open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if surroundings.read_only && !surroundings.commits {

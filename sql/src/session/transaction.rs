@@ -5,14 +5,13 @@ use std::sync::atomic::Ordering;
 
 use super::Session;
 use super::api::TransactionStatus;
+use super::repeat::check_deferred;
 use super::statement::interrupted;
 use crate::answer::{CommandTag, Notice};
 use crate::cancel::{Deadline, interruptible};
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
-use crate::exec::deferred::clear_doubts;
 use crate::exec::routines::TopLevel;
-use crate::exec::statement::valid;
 use crate::parse::{Statement, TransactionModes};
 use crate::settings::Settings;
 use crate::storage::{Transaction, TransactionOptions};
@@ -38,6 +37,8 @@ pub(super) struct Open {
     pub(super) began: i64,
     /// Statements that were answered in it.
     pub(super) answered: u64,
+    /// Its one statement is retried together with its commit.
+    pub(super) is_alone: bool,
     /// A statement for which PostgreSQL takes a snapshot has started in it.
     pub(super) has_queried: bool,
     /// Something of it is kept in the session for its commit.
@@ -107,6 +108,7 @@ impl Session {
             serial: self.serial,
             began,
             answered: 0,
+            is_alone: false,
             has_queried: false,
             is_enlisted: false,
             is_wrapped,
@@ -150,6 +152,7 @@ impl Session {
         }
         self.leave_block();
         self.settings.end_transaction(result.is_ok());
+        self.return_sequence_values().await;
         if is_to_stay && result.is_ok() {
             return Box::pin(self.epoch_for_commit(wants_epoch)).await;
         }
@@ -158,25 +161,20 @@ impl Session {
 
     /// Whether the deferred constraints hold by now.
     async fn check_deferred(&mut self) -> Result<(), Error> {
+        self.remembered.routines.next_savepoint();
         let surroundings = self.surroundings();
         let mut deadline = self.deadline();
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.transaction.allow_partial(false);
-        open.transaction.read_as_of(None);
-        let context = surroundings.context(&open.transaction.catalog().await?, open.began);
-        let cleared = {
-            let mut work = Box::pin(clear_doubts(true, &context, &mut *open.transaction));
+        let mut transaction_deadline = open.deadline.take();
+        let checked = {
+            let mut work = Box::pin(check_deferred(surroundings, open));
             // A trigger may never return, a check may wait for a lock, and nothing of the commit has been sent yet.
-            let work = interruptible(&self.cancel, deadline.as_mut(), open.deadline.as_mut(), work.as_mut());
-            work.await.map_err(interrupted)?
+            interruptible(&self.cancel, deadline.as_mut(), transaction_deadline.as_mut(), work.as_mut()).await
         };
-        match cleared {
-            Ok(()) => {
-                self.take_over(&context.top_level);
-                Ok(())
-            }
-            Err(error) => Err(valid(error, &mut *open.transaction).await),
-        }
+        open.deadline = transaction_deadline;
+        let top_level = checked.map_err(interrupted)??;
+        self.take_over(&top_level);
+        Ok(())
     }
 
     /// Rolls back what is open and leaves the block.

@@ -253,6 +253,12 @@ impl Transaction for TemporaryTransaction {
         }
     }
 
+    fn uses_parent(&mut self, id: u32) {
+        if !IDS.contains(&id) {
+            self.inner.uses_parent(id);
+        }
+    }
+
     fn uses_catalog_row(&mut self, id: u32) {
         self.inner.uses_catalog_row(id);
     }
@@ -267,6 +273,19 @@ impl Transaction for TemporaryTransaction {
 
     fn meets_ddl(&self) -> bool {
         self.inner.meets_ddl()
+    }
+
+    fn try_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
+        let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
+        self.inner.try_tables(&stored, writes)
+    }
+
+    async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {
+        if table.is_temporary() { Ok(()) } else { self.inner.lock_table(table, mode, wait).await }
+    }
+
+    fn yield_to_writers(&mut self) {
+        self.inner.yield_to_writers();
     }
 
     async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {

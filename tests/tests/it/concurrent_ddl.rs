@@ -147,7 +147,7 @@ async fn a_block_that_has_placed_rows_by_an_old_map_does_not_commit() {
         format!("CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} SELECT generate_series(1, 50)")
     };
     let (mut block, mut other) = (grid.session(1), grid.session(2));
-    block.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", create("a"))).await.unwrap();
+    block.batch(&format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {}", create("a"))).await.unwrap();
     other.batch(&create("b")).await.unwrap();
     grid.admin().must("dbDistribute demo -add localhost.instance3 -apply").await;
     assert_eq!(block.refused("COMMIT").await, "40001");

@@ -94,7 +94,7 @@ fn nothing_is_found_at_read_committed() {
 }
 
 #[test]
-fn foreign_keys_and_queues_need_no_retry_at_read_committed() {
+fn foreign_keys_queues_and_migrations_need_no_retry_at_read_committed() {
     let mut folder = tempfile::Builder::new().prefix("quorate-torture-").disable_cleanup(true).tempdir().unwrap();
     let line = "run --model read-committed --time 3s --faults none --workloads parent-lock,queue --out";
     let (code, said) =

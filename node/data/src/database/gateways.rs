@@ -2,27 +2,40 @@
 //! from its session registry.
 //!
 //! A message is the database number followed by the request. An instance that does not know the database rejects it,
-//! which the sender treats like a missing response.
+//! which the sender treats like a missing response. From feature level 4 on, a request may begin with a tag that no
+//! request to a session registry has, and then concerns table locks or sequences.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_raft::FIRST_FREE_SERVICE;
+use quorate_raft::peers::CallError;
 use quorate_sql::board::Board;
-use quorate_sql::storage::Gateways;
+use quorate_sql::storage::{Gateways, HeldTable};
+use quorate_txn::traits::Sets as _;
 
-use super::state::DatabaseState;
+use super::state::{CATALOG_LEASE, DatabaseState};
 
 /// The peer service for requests to session registries.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 5;
+
+/// The first byte of a request about table locks.
+pub(super) const TABLE_LOCKS_TAG: u8 = 0x70;
+/// The first byte of a request about an ordered sequence.
+pub(crate) const SEQUENCE_TAG: u8 = 0x71;
 
 /// The timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a catalog change waits for the gateways to acknowledge it.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
+/// The pause before an announcement that must arrive is sent again.
+const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
 /// A gateway sends every set a heartbeat each second. After this long without one, it counts as gone.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// A gateway could not be reached in time.
+struct NoResponse;
 
 impl DatabaseState {
     /// Announces a new catalog to all gateways. A transaction block that began with the old one would fail, and could
@@ -33,8 +46,40 @@ impl DatabaseState {
         drop(tokio::time::timeout(ANNOUNCE_TIMEOUT, futures::future::join_all(told)).await);
     }
 
+    /// Announces compatible DDL, which no validation brings to the attention of open READ COMMITTED blocks. When this
+    /// returns, every gateway has heard of it or must reload its catalog anyway.
+    pub(crate) async fn announce_catalog_reliably(&self, version: u64) {
+        let told = self.numbers().into_iter().map(|gateway| async move {
+            // A gateway that rejects the message has no sessions in this database.
+            while self.call(gateway, &Board::catalog_news(version)).await.is_err()
+                && !self.router.peers().has_ended(gateway)
+                && !self.is_gone(gateway).await
+            {
+                tokio::time::sleep(ANNOUNCE_PAUSE).await;
+            }
+        });
+        drop(tokio::time::timeout(CATALOG_LEASE + ANNOUNCE_TIMEOUT, futures::future::join_all(told)).await);
+    }
+
     pub(crate) async fn answer(&self, question: &[u8]) -> Option<Bytes> {
-        tokio::time::timeout(REQUEST_TIMEOUT, self.board.answer(question)).await.ok()?
+        match question.split_first() {
+            Some((&TABLE_LOCKS_TAG, request)) => self.table_locks.answer(request).await,
+            _ => tokio::time::timeout(REQUEST_TIMEOUT, self.board.answer(question)).await.ok()?,
+        }
+    }
+
+    /// Sends a request to any gateway, this one included. `None` if the gateway rejects it.
+    async fn call(&self, gateway: u32, request: &[u8]) -> Result<Option<Bytes>, NoResponse> {
+        if gateway == self.own() {
+            return Ok(self.answer(request).await);
+        }
+        let message = [&self.number.to_be_bytes()[..], request].concat();
+        let response = self.router.peers().call_around(gateway, SERVICE, message.into());
+        match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
+            Ok(Ok(response)) => Ok(Some(response)),
+            Ok(Err(CallError::Refused { .. })) => Ok(None),
+            Ok(Err(_)) | Err(_) => Err(NoResponse),
+        }
     }
 }
 
@@ -53,12 +98,7 @@ impl Gateways for DatabaseState {
     }
 
     async fn ask(&self, gateway: u32, question: Bytes) -> Option<Bytes> {
-        if gateway == self.own() {
-            return self.answer(&question).await;
-        }
-        let message = [&self.number.to_be_bytes()[..], &question].concat();
-        let answer = self.router.peers().call_around(gateway, SERVICE, message.into());
-        tokio::time::timeout(REQUEST_TIMEOUT, answer).await.ok()?.ok()
+        self.call(gateway, &question).await.ok()?
     }
 
     async fn is_gone(&self, gateway: u32) -> bool {
@@ -74,6 +114,16 @@ impl Gateways for DatabaseState {
     }
 
     async fn waits(&self) -> Vec<(u64, u64)> {
-        self.coordinator.waits().await.into_iter().map(|wait| (wait.txn.0, wait.holder.0)).collect()
+        self.all_waits().await
+    }
+
+    async fn table_locks(&self) -> Vec<HeldTable> {
+        self.all_table_locks().await
+    }
+
+    async fn ask_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
+        let set = self.known().map.owner(slot);
+        let server = self.router.leader_instance(set).filter(|leader| *leader != self.own())?;
+        self.call(server, &[&[SEQUENCE_TAG], request].concat()).await.ok()?
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use quorate_levels::{Feature, FeatureLevel};
@@ -24,11 +25,15 @@ use super::errors::session_error;
 use super::held_tables::BlockedTables;
 use super::optimism::Optimism;
 use super::roles::RoleCache;
+use super::table_locks::TableLocks;
 use crate::replica_set::router::Router;
 use crate::store::catalog::{CatalogSnapshot, ChangeRow, VersionRow, table_key, table_range};
 
 /// Most table rows fetched at once when the catalog is read.
 const TABLES_PAGE: u32 = 1000;
+/// How long a READ COMMITTED block relies on announcements to learn of compatible DDL. Such DDL waits this long for a
+/// gateway that does not acknowledge its announcement.
+pub(crate) const CATALOG_LEASE: Duration = Duration::from_secs(2);
 
 pub(crate) struct DatabaseState {
     pub(crate) name: String,
@@ -45,12 +50,15 @@ pub(crate) struct DatabaseState {
     /// The sets that management lists, and the version of the last distribution goal that it has seen reached.
     recorded: RwLock<(Vec<SetId>, u64)>,
     known: RwLock<Arc<CatalogSnapshot>>,
+    /// When the last successful reload of the catalog began.
+    refreshed_at: RwLock<Option<Instant>>,
     row_ids: AtomicU64,
     /// The number of losses that this process has recorded.
     pub(crate) losses_noted: AtomicU32,
     level: AtomicU32,
     loaded: AtomicBool,
     pub(crate) held: BlockedTables,
+    pub(crate) table_locks: TableLocks,
     pub(crate) ids: ReservedIds,
     pub(crate) optimism: Optimism,
     pub(crate) epoch_requests: EpochRequests,
@@ -66,6 +74,7 @@ pub(crate) struct DatabaseState {
     pub(crate) isolation: Option<Isolation>,
     /// Whether sessions begin with `quorate.row_locks = postgresql`.
     pub(crate) has_postgresql_locks: bool,
+    pub(crate) has_ordered_sequences: AtomicBool,
     pub(crate) blocks: storage::SequenceBlocks,
 }
 
@@ -117,6 +126,7 @@ impl DatabaseState {
         config: Config,
     ) -> Self {
         router.set_directory(directory);
+        let table_locks = TableLocks::new(config.deadlock_timeout);
         let coordinator = Coordinator::new(gateway, 1, router.clone(), clock, config);
         coordinator.watch(&sets_of(directory));
         let first = directory.first_sets.map(|sets| DistributionMap::first(&(1..=sets).collect::<Vec<_>>()));
@@ -138,11 +148,13 @@ impl DatabaseState {
             first_map,
             recorded: RwLock::new((sets_of(directory), directory.map.version)),
             known: RwLock::new(Arc::new(known)),
+            refreshed_at: RwLock::default(),
             row_ids: AtomicU64::new(0),
             losses_noted: AtomicU32::new(0),
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
             held: BlockedTables::default(),
+            table_locks,
             ids: ReservedIds::default(),
             optimism: Optimism::default(),
             epoch_requests: EpochRequests::default(),
@@ -151,6 +163,7 @@ impl DatabaseState {
             gateways: RwLock::default(),
             isolation: directory.isolation,
             has_postgresql_locks: directory.options.has_postgresql_locks,
+            has_ordered_sequences: AtomicBool::new(directory.options.has_ordered_sequences),
             blocks: storage::SequenceBlocks::default(),
         };
         inner.durability.take_order(directory.durability);
@@ -161,6 +174,7 @@ impl DatabaseState {
     pub(crate) fn set_directory(&self, directory: &DatabaseDirectory, level: FeatureLevel) {
         self.level.store(level, Ordering::Relaxed);
         self.loaded.store(directory.loaded, Ordering::Relaxed);
+        self.has_ordered_sequences.store(directory.options.has_ordered_sequences, Ordering::Relaxed);
         self.router.set_directory(directory);
         self.coordinator.watch(&sets_of(directory));
         *self.recorded.write() = (sets_of(directory), directory.map.version);
@@ -210,6 +224,11 @@ impl DatabaseState {
     pub(crate) fn is_outdated(&self, known: &CatalogSnapshot) -> bool {
         let (sets, goal) = &*self.recorded.read();
         known.map.goal < *goal || known.map.members.keys().any(|set| !sets.contains(set))
+    }
+
+    /// Whether the catalog was reloaded within [`CATALOG_LEASE`].
+    pub(crate) fn has_fresh_catalog(&self) -> bool {
+        self.refreshed_at.read().is_some_and(|at| at.elapsed() < CATALOG_LEASE)
     }
 
     /// The catalog to begin a transaction with.
@@ -344,9 +363,10 @@ impl DatabaseState {
 
     /// Reloads the catalog in a separate transaction, after a statement found its plan outdated.
     pub(crate) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<CatalogSnapshot>, Error> {
-        let mut txn = self.coordinator.begin(Options::default());
+        let (mut txn, began) = (self.coordinator.begin(Options::default()), Instant::now());
         let known = self.read_catalog(&mut txn, set).await?;
         txn.commit().await.map_err(|error| self.error(error))?;
+        *self.refreshed_at.write() = Some(began);
         Ok(known)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Description, Distribution, Table};
 use quorate_sql::error::Error;
@@ -20,13 +21,18 @@ use quorate_txn::protocol::SetId;
 use tokio::time::Instant;
 
 use crate::database::state::Access;
+use crate::database::table_locks::{ALL_TABLES, Block, TableHolder, WaitPolicy};
 use crate::sql::database::{Database, own_session};
 use crate::store::catalog::{
-    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, range_of, slot_of_transaction, table_key, table_of_key, table_range,
+    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, marker_of, range_of, slot_of_transaction, table_key, table_of_key,
+    table_range,
 };
 
 /// Exceeds the number of table versions and storage ids by which a lost set can have been ahead of the others.
 const LEAP: u32 = 1 << 16;
+
+/// How often a mover that waits for writers checks whether a replica set was lost.
+const LOSS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time limit for estimating the row counts of all tables.
 const CENSUS_MAX: Duration = Duration::from_secs(5);
@@ -73,6 +79,37 @@ impl Schema for Database {
             }
         }
         Ok(())
+    }
+
+    fn marker_of(&self, key: &[u8]) -> Option<Bytes> {
+        marker_of(key)
+    }
+
+    async fn pause_writers(&self) -> Box<dyn Send> {
+        let coordinator = &self.inner.coordinator;
+        if self.inner.feature_level() < Feature::TableLocks.level() {
+            return Box::new(());
+        }
+        let mut holder = TableHolder::new(self.inner.clone(), coordinator.begin(Options::default()).id(), u64::MAX);
+        let losses = coordinator.successions().len();
+        let loss = async {
+            while coordinator.successions().len() == losses {
+                tokio::time::sleep(LOSS_POLL_INTERVAL).await;
+            }
+        };
+        let policy = WaitPolicy { timeout: None, yields: true };
+        // Without the block, the writers fail validation.
+        tokio::select! {
+            _ = holder.block([(ALL_TABLES, Block::All)].into(), policy) => {}
+            () = loss => {}
+        }
+        Box::new(holder)
+    }
+
+    async fn announce(&self, version: u64) {
+        if self.inner.feature_level() >= Feature::TableLocks.level() {
+            self.inner.announce_catalog(version).await;
+        }
     }
 
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError> {

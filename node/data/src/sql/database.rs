@@ -1,6 +1,7 @@
 //! The database as the SQL engine sees it: [`storage::Database`] on top of the shared state.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,6 +22,7 @@ use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::TxnId;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::database::gateways::SEQUENCE_TAG;
 use crate::database::state::{Access, DatabaseState};
 use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
@@ -85,7 +87,10 @@ impl Database {
 
     /// Responds to a request from a session of any gateway.
     pub fn answer_session<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
-        Box::pin(async move { self.inner.answer(question).await })
+        match question.split_first() {
+            Some((&SEQUENCE_TAG, request)) => Box::pin(quorate_sql::sequences::serve(self, request)),
+            _ => Box::pin(self.inner.answer(question)),
+        }
     }
 
     /// Sets the list of the grid's instances.
@@ -151,6 +156,10 @@ impl storage::Database for Database {
 
     async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
         self.inner.roles.change(change).await
+    }
+
+    fn has_ordered_sequences(&self) -> bool {
+        self.inner.has_ordered_sequences.load(Ordering::Relaxed)
     }
 
     fn sequence_blocks(&self) -> &storage::SequenceBlocks {

@@ -12,6 +12,7 @@
 //! - 6: the [id counter](id_counter_key).
 //! - 7: the [release row](release_key).
 //! - 8: keys that are only [locked](ddl_lock_key).
+//! - 9: [markers](marker_key), which never have a value.
 //! - 16 and above: used by the SQL engine.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,7 @@ const CHANGES: u32 = 5;
 const ID_COUNTER: u32 = 6;
 const RELEASES: u32 = 7;
 const DDL_LOCKS: u32 = 8;
+const MARKERS: u32 = 9;
 
 /// The row that every change of the catalog writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +122,17 @@ pub fn release_key() -> Bytes {
 /// The key that DDL locks for a catalog row. A lock on the row itself would block the table's writers.
 pub fn ddl_lock_key(id: u32) -> Bytes {
     [DDL_LOCKS, id].map(u32::to_be_bytes).concat().into()
+}
+
+/// The key that READ COMMITTED blocks validate in place of a catalog row. A change that affects the row's writers
+/// deletes it. That happens at every feature level, because other gateways may know of a higher one.
+pub fn marker_key(id: u32) -> Bytes {
+    [MARKERS, id].map(u32::to_be_bytes).concat().into()
+}
+
+/// The [marker](marker_key) for the key of a catalog row.
+pub fn marker_of(key: &[u8]) -> Option<Bytes> {
+    table_of_key(key).map(marker_key)
 }
 
 /// Key of a table's row.

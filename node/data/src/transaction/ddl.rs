@@ -21,7 +21,7 @@ use super::SessionTransaction;
 use super::isolation::changed_catalog;
 use crate::database::errors::moved;
 use crate::store::catalog::{
-    CatalogSnapshot, ChangeRow, VersionRow, ddl_lock_key, id_counter_key, release_key, table_key,
+    CatalogSnapshot, ChangeRow, VersionRow, ddl_lock_key, id_counter_key, marker_key, release_key, table_key,
 };
 
 /// How often the catalog is read before a conflict with other commits is reported.
@@ -73,7 +73,7 @@ impl SessionTransaction {
     }
 
     /// Reads the committed catalog outside the transaction, so that the commit does not rely on all of it.
-    async fn newest_catalog(&mut self) -> Result<Arc<CatalogSnapshot>, Error> {
+    pub(super) async fn newest_catalog(&mut self) -> Result<Arc<CatalogSnapshot>, Error> {
         let mut failure = changed_catalog();
         for _ in 0..REFRESH_ATTEMPTS {
             let known = self.database.known();
@@ -122,6 +122,7 @@ impl SessionTransaction {
             let Some(rebased) = rebased else { return false };
             self.altered = Some(Arc::new(rebased));
         }
+        self.tables.follow_storage_ids(&new.catalog);
         self.known = new;
         true
     }
@@ -150,6 +151,10 @@ impl SessionTransaction {
         let rows = self.encode_changes(&old, &new)?;
         if self.ddl.merges {
             self.lock_changes(&old, &new).await?;
+            self.block_users(Vec::from_iter(
+                rows.iter().map(|(id, _)| *id).filter(|id| new.affects_writers(&old, *id)),
+            ))
+            .await?;
         } else {
             self.write_at_once(&rows).await?;
         }
@@ -205,30 +210,38 @@ impl SessionTransaction {
                 }
             }
         }
-        self.write_next_version(rows, Vec::new()).await
+        self.write_next_version(rows, Vec::new()).await.map(drop)
     }
 
-    /// Writes catalog rows, the version row and `others` to every set.
-    async fn write_next_version(&mut self, rows: &EncodedRows, others: Vec<(Bytes, Bytes)>) -> Result<(), Error> {
+    /// Writes catalog rows, their markers, the version row and `others` to every set. Returns whether an object's
+    /// change is compatible, and so has no marker.
+    async fn write_next_version(&mut self, rows: &EncodedRows, others: Vec<(Bytes, Bytes)>) -> Result<bool, Error> {
+        let committed = rows.iter().map(|(id, _)| *id).filter(|id| self.known.rows.contains_key(id));
+        let (marked, compatible): (Vec<u32>, Vec<u32>) =
+            committed.partition(|id| !self.tables.is_enabled || self.tables.locked_markers.contains(*id));
         let version = VersionRow { version: self.known.version.version + 1, next_storage_id: self.free_storage_id() };
         let others =
             others.into_iter().chain([(VersionRow::key(), version.encode())]).map(|(key, row)| (key, Some(row)));
+        let others = others.chain(marked.into_iter().map(|id| (marker_key(id), None)));
         let writes = Vec::from_iter(rows.iter().map(|(id, row)| (table_key(*id), row.clone())).chain(others));
         for set in self.known.map.participants() {
             for (key, value) in &writes {
                 self.txn.put(set, key.clone(), value.clone(), false).await.map_err(self.fail())?;
             }
         }
-        Ok(())
+        Ok(compatible.into_iter().any(|id| self.known.catalog.object(id).is_some()))
     }
 
-    /// The last step before the commit of a transaction whose catalog is `altered`.
-    pub(super) async fn prepare_ddl(&mut self, altered: Arc<Catalog>) -> Result<(), Error> {
+    /// The last step before the commit of a transaction whose catalog is `altered`. Returns whether it has a change
+    /// that open READ COMMITTED blocks accept, and must be told of.
+    pub(super) async fn prepare_ddl(&mut self, altered: Arc<Catalog>) -> Result<bool, Error> {
         let base = self.known.catalog.clone();
         // These may take long, and all other DDL commits would wait meanwhile for the version row.
-        self.lock_descriptions(altered.changed_since(&base).chain(altered.newly_shadowed(&base)).collect()).await?;
+        let changed = Vec::from_iter(altered.changed_since(&base).chain(altered.newly_shadowed(&base)));
+        let incompatible = changed.iter().copied().filter(|id| altered.affects_writers(&base, *id)).collect();
+        self.lock_descriptions(changed, incompatible).await?;
         if !self.ddl.merges {
-            return Ok(());
+            return Ok(false);
         }
         self.txn.await_staging().await.map_err(self.fail())?;
         self.txn.set_lock_limit(LockLimit::Usual);
@@ -240,7 +253,7 @@ impl SessionTransaction {
             return Err(changed_catalog());
         }
         let (base, merged) = (self.known.catalog.clone(), self.own_catalog());
-        self.lock_descriptions(Vec::from_iter(merged.newly_shadowed(&base))).await?;
+        self.lock_descriptions(Vec::from_iter(merged.newly_shadowed(&base)), Vec::new()).await?;
         let rows = self.encode_changes(&base, &merged.with_shadowed_renewed(&base))?;
         let version = self.known.version.version + 1;
         let changes = ChangeRow::encode(version, &rows.iter().map(|(id, _)| *id).collect());

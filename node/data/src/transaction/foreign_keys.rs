@@ -1,16 +1,19 @@
 //! The locks that foreign keys and ON CONFLICT take or wait for, from feature level 4 on (rule 31, guards).
 //!
 //! A child's check locks its parents where that costs no further round trip, or where a conflict at the commit would
-//! cost much. Otherwise only its commit claims them.
+//! cost much. Otherwise only its commit claims them. Beyond the limit of a replica set's key shares, the check locks
+//! the parent table's whole range there.
 
 use bytes::Bytes;
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::key;
 use quorate_sql::storage::{Placement, ReadMode};
 use quorate_txn::coordinator::KeyCheck;
 use quorate_txn::protocol::SetId;
 
 use super::SessionTransaction;
 use super::keys::{batch_of, in_key_order};
+use crate::store::catalog::range_of;
 
 /// A serializable check of more parents than this locks them.
 const UNLOCKED_PARENTS_MAX: usize = 16;
@@ -25,7 +28,7 @@ impl SessionTransaction {
         if !self.has_lock_modes {
             return self.get_keys(entries, ReadMode::Snapshot).await;
         }
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         let (mut by_set, mut values) = (self.by_set(rows, false).await?, vec![None; entries.len()]);
         // An entry that the transaction has written needs no lock and no request.
         for (set, places) in by_set.iter_mut().filter(|_| !entries.is_empty()) {
@@ -40,12 +43,16 @@ impl SessionTransaction {
                 |all: &[(Placement, Bytes)]| places.iter().filter_map(|at| Some(all.get(*at)?.1.clone())).collect();
             KeyCheck { set: *set, rows: keys_of(rows), reads: keys_of(entries) }
         };
+        for part in by_set.extract_if(.., |(set, _)| self.txn.has_too_many_key_shares(*set)).collect::<Vec<_>>() {
+            let found = Box::pin(self.check_under_range_lock(check(&part))).await?;
+            part.1.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
+        }
         let checks = Vec::from_iter(by_set.iter().map(check));
         let is_worth_locking = self.weak.is_some() || self.repeats || rows.len() > UNLOCKED_PARENTS_MAX;
-        if !is_worth_locking || self.optimistic.is_some() || !self.txn.can_claim(&checks) {
-            if !is_worth_locking || self.optimistic.is_some() {
-                checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));
-            }
+        if !self.txn.can_claim(&checks) {
+            self.end_optimism().await?;
+        } else if !is_worth_locking || self.optimistic.is_some() {
+            checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));
             return self.get_keys(entries, ReadMode::Snapshot).await;
         }
         if checks.is_empty() {
@@ -69,12 +76,26 @@ impl SessionTransaction {
         Ok(values)
     }
 
+    /// Locks all rows of the parent table in the check's set against writers, and returns the values of its reads.
+    async fn check_under_range_lock(&mut self, check: KeyCheck) -> Result<Vec<Option<Bytes>>, Error> {
+        let KeyCheck { set, rows, reads } = check;
+        for storage_id in rows.iter().filter_map(|row| key::storage_id(row)) {
+            if !self.locked_parents.contains(&(set, storage_id)) {
+                self.validate_before_locking().await?;
+                let (start, end) = range_of(storage_id);
+                self.txn.lock_range(set, start, end).await.map_err(self.fail())?;
+                self.locked_parents.push((set, storage_id));
+            }
+        }
+        self.get_relied_on(set, &reads).await.map_err(self.fail())
+    }
+
     /// See [`quorate_sql::storage::Transaction::guard_entries`].
     pub(super) async fn guard(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
         if !self.has_lock_modes || !self.is_read_committed() {
             return Ok(false);
         }
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         // Without the parent's lock, a child would be refused instead of made to wait.
         self.shortcut = None;
         self.end_optimism().await?;
@@ -92,7 +113,7 @@ impl SessionTransaction {
             return Ok(None);
         }
         self.shortcut = None;
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         self.validate_before_locking().await?;
         let by_set = self.by_set(keys, false).await?;
         let batch = batch_of(keys, &by_set);

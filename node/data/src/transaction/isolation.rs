@@ -40,7 +40,13 @@ pub(super) struct WeakIsolation {
     /// The catalog may be newer than the transaction's snapshot.
     pub(super) has_adopted: bool,
     /// `pending` and `compares_map` when the statement began.
-    before: (IdSet, bool),
+    pub(super) before: (IdSet, bool),
+    /// The commit validates the markers of catalog rows instead of the rows.
+    pub(super) validates_markers: bool,
+    /// Compatible DDL is no conflict even for the rows that only the running statement uses.
+    pub(super) is_statement_checked: bool,
+    /// The running statement relies on catalog rows that no view compares.
+    pub(super) has_unseen_rows: bool,
 }
 
 /// A read view, and the tables of the statements that read in it.
@@ -92,10 +98,18 @@ impl SessionTransaction {
                 is_plain_change: false,
                 has_adopted: false,
                 before,
+                validates_markers: false,
+                is_statement_checked: false,
+                has_unseen_rows: false,
             }));
+            // An autocommit statement is retried instead, and is checked only by its commit.
+            if !alone {
+                self.validate_markers();
+            }
         }
         let Some(weak) = &mut self.weak else { return };
         weak.caught_up.clear();
+        weak.is_statement_checked = false;
         (weak.locked_in, weak.statement_cut, weak.is_plain_change) = (None, cut, false);
         (weak.alone, weak.locks_tables, weak.before) = (alone, locks_tables, (self.pending.clone(), self.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
@@ -122,7 +136,9 @@ impl SessionTransaction {
         if new.version.version <= self.known.version.version {
             return true;
         }
-        let has_changed = |table| new.rows.get(table) != self.known.rows.get(table);
+        let has_changed = |id: &u32| {
+            new.rows.get(id) != self.known.rows.get(id) && !(self.accepts_changes(*id) && self.is_compatible(&new, *id))
+        };
         let has_moved = new.map.routing != self.known.map.routing;
         if self.compared.iter().chain(self.pending.iter()).any(has_changed)
             || (has_moved && !self.wrote_to.is_empty())
@@ -200,10 +216,13 @@ impl SessionTransaction {
         tables: &[u32],
         rows: &[Option<Bytes>],
     ) -> Result<(), Error> {
-        if let Some((table, _)) =
-            tables.iter().zip(rows).find(|(table, row)| row.as_ref() != self.known.rows.get(table))
-        {
-            return Err(Box::pin(self.outdated(set, *table)).await);
+        let changed = tables.iter().zip(rows).filter(|(table, row)| row.as_ref() != self.known.rows.get(*table));
+        let changed = Vec::from_iter(changed.map(|(table, _)| *table));
+        if let Some(&table) = changed.first() {
+            if !self.weak.as_ref().is_some_and(|weak| weak.is_statement_checked) {
+                return Err(Box::pin(self.outdated(set, table)).await);
+            }
+            Box::pin(self.require_compatible(set, changed)).await?;
         }
         self.weak.iter_mut().for_each(|weak| weak.read_view.unseen.clear());
         Ok(())
@@ -242,7 +261,7 @@ impl SessionTransaction {
     pub(super) async fn validate_view(&mut self) -> Result<(), Error> {
         let Some(weak) = &mut self.weak else { return Ok(()) };
         if !weak.read_view.view.has_begun() {
-            // Tables that earlier statements depend on cannot be replaced anyway.
+            // Tables that earlier statements depend on change only compatibly, which is announced, or fail the commit.
             weak.read_view.unseen.retain(|table| !self.compared.contains(*table) && !weak.before.0.contains(*table));
             if weak.alone {
                 self.rely_on_tables();

@@ -29,7 +29,7 @@ impl SessionTransaction {
         if in_view {
             self.take_view_cut(false).await?;
         } else {
-            self.relies_on_map().await;
+            self.relies_on_map().await?;
         }
         if self.shortcut.is_some() && self.take_shortcut(keys, mode) {
             mode = ReadMode::Snapshot;
@@ -189,7 +189,7 @@ impl SessionTransaction {
             return Ok(0);
         }
         self.shortcut = None;
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         let owner = |(placement, _): &(Placement, Bytes)| match placement {
             Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.known.map.owner(*slot)),
             _ => None,
@@ -221,7 +221,7 @@ impl SessionTransaction {
         }
         // A statement that may have waited must not become optimistic.
         self.shortcut = None;
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         let mut batch = Vec::new();
         let next: Vec<_> = next.iter().filter(|key| !keys.contains(key)).cloned().collect();
         for step in [keys, &next] {
@@ -245,7 +245,7 @@ impl SessionTransaction {
         if is_repeatable {
             return Ok(());
         }
-        self.relies_on_map().await;
+        self.relies_on_map().await?;
         let with_set = |(placement, key): &(Placement, Bytes)| match placement {
             Placement::Slot(slot) if !self.is_closed(*slot) => Some((self.known.map.owner(*slot), key.clone())),
             _ => None,

@@ -37,7 +37,7 @@ pub(super) struct Optimistic {
 impl SessionTransaction {
     /// Whether the running statement may become optimistic.
     pub(super) fn may_be_optimistic(&self) -> bool {
-        let is_possible = |isolation| isolation == Isolation::ReadCommitted && !self.has_lock_timeout;
+        let is_possible = |isolation| isolation == Isolation::ReadCommitted && self.lock_timeout.is_none();
         self.is_first_attempt && self.weak.as_ref().is_none_or(|weak| is_possible(weak.isolation))
     }
 

@@ -60,17 +60,17 @@ impl SessionTransaction {
         self.known.sets_from(0).filter(|other| is_free && *other != set).collect()
     }
 
-    /// Called before the map is used.
-    pub(super) async fn relies_on_map(&mut self) {
+    /// Called before the map is used by an operation that the commit relies on.
+    pub(super) async fn relies_on_map(&mut self) -> Result<(), Error> {
         self.rely_on_tables();
-        if self.compares_map {
-            return;
+        if !self.compares_map {
+            if self.is_untouched() {
+                self.known = self.database.starting_point().await;
+            }
+            self.compares_map = true;
+            self.uses(MAP);
         }
-        if self.is_untouched() {
-            self.known = self.database.starting_point().await;
-        }
-        self.compares_map = true;
-        self.uses(MAP);
+        if self.tables.is_complete() { Ok(()) } else { Box::pin(self.take_usages(self.lock_timeout)).await.map(drop) }
     }
 
     pub(super) fn is_closed(&self, slot: Slot) -> bool {

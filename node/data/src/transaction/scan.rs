@@ -59,7 +59,7 @@ impl SessionTransaction {
             && scan.limit.is_none_or(|limit| limit > PAGE_ROWS.into())
             && !self.partial.allowed
             && self.wrote_to.is_empty()
-            && self.holding.is_empty()
+            && self.tables.locked_rows.is_empty()
     }
 
     fn start_read_ahead(&mut self, scan: &Scan, ahead: &mut ReadAhead, batch: &[SetReads], extent: ReadAheadExtent) {

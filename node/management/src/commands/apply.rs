@@ -58,6 +58,8 @@ impl Model {
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
                 self.database_mut(number).isolation = *isolation;
                 self.database_mut(number).options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
+                self.database_mut(number).options.has_ordered_sequences =
+                    self.level >= Feature::OrderedSequences.level();
                 self.start_grid_backups(number, at);
                 Ok(reply)
             }

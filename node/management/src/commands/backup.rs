@@ -30,6 +30,9 @@ pub enum Change {
         /// See [`Options::has_postgresql_locks`](crate::model::options::Options::has_postgresql_locks).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_postgresql_locks: bool,
+        /// See [`Options::has_ordered_sequences`](crate::model::options::Options::has_ordered_sequences).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_ordered_sequences: bool,
     },
     /// Steers the jobs of a location, or all.
     Steer {

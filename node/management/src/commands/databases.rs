@@ -20,6 +20,9 @@ pub struct Definition {
     pub isolation: Option<Isolation>,
     /// The other options.
     pub options: Options,
+    /// Whether `SEQUENCES` is `ordered`, if the statement says so. Needs feature level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_ordered_sequences: Option<bool>,
 }
 
 /// A change of a database. `Claim` and `Complete` come from the active manager.
@@ -80,6 +83,9 @@ pub enum Change {
         is_template: Option<bool>,
         /// `ALLOW_CONNECTIONS`.
         allows_connections: Option<bool>,
+        /// Whether `SEQUENCES` is `ordered`. Needs feature level 4.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        has_ordered_sequences: Option<bool>,
         /// The user, for the events.
         by: String,
     },

@@ -63,6 +63,9 @@ pub struct Options {
     /// Its sessions begin with PostgreSQL's row locks, and not with the stronger ones of feature level 3.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_postgresql_locks: bool,
+    /// `SEQUENCES ordered`: the values of sequences with `CACHE 1` increase across instances.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_ordered_sequences: bool,
 }
 
 impl Options {

@@ -131,6 +131,8 @@ impl<P: Port> AdminService<P> {
             notes.extend(described.and_then(|(description, _)| missing_roles(&model, description)));
             let has_postgresql_locks = model.level >= Feature::RowLockModes.level()
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_postgresql_locks);
+            let has_ordered_sequences = model.level >= Feature::OrderedSequences.level()
+                && described.as_ref().is_some_and(|(_, settings)| settings.options.has_ordered_sequences);
             let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
                 wish: wish.clone(),
@@ -138,6 +140,7 @@ impl<P: Port> AdminService<P> {
                 replica_sets: asked.replica_sets.or(Some(choice.origin.replica_sets)),
                 locale: choice.origin.locale,
                 has_postgresql_locks,
+                has_ordered_sequences,
                 isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
             let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };

@@ -41,8 +41,9 @@ pub use config::{Breaks, Config};
 pub use error::{RetryCause, TxnError};
 pub use ranges::{MergedRange, RangeMerge};
 pub use transaction::{
-    HELD_ROWS_MAX, IfHeld, KeyCheck, LockLimit, Locked, LockedSets, Locking, Omissions, Options, Page, PartialRead,
-    ReadAhead, ReadAheadExtent, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction, View,
+    HELD_ROWS_MAX, IfHeld, KeyCheck, LockLimit, Locked, LockedSets, Locking, MarkerOf, Omissions, Options, Page,
+    PartialRead, ReadAhead, ReadAheadExtent, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction,
+    View,
 };
 
 use crate::clock::{Clock, Timestamp};

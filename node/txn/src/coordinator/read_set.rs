@@ -15,6 +15,8 @@ use crate::protocol::{LockClaims, LockMode, LockRelease, Search, Span, Tenure, i
 const LOG_MAX: usize = 32_768;
 /// The bytes of the keys that a commit can claim in [`LockMode::KeyShare`].
 const KEY_SHARE_BYTES_MAX: usize = 256 << 10;
+/// The bytes of further keys that a transaction may hold in that mode, relying on its tenure.
+const UNCLAIMED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Debug)]
 enum Entry {
@@ -54,6 +56,9 @@ pub(crate) struct ReadSet {
     requested: Vec<(Bytes, LockMode)>,
     key_shares: BTreeSet<Bytes>,
     key_share_bytes: usize,
+    /// Key shares that the commit has no space to claim. No savepoint releases them.
+    unclaimed: BTreeSet<Bytes>,
+    unclaimed_bytes: usize,
     guards: BTreeSet<Bytes>,
     /// The tenure that the commit relies on.
     pub(crate) tenure: Option<Tenure>,
@@ -140,10 +145,22 @@ impl ReadSet {
     }
 
     pub(crate) fn key_share(&mut self, key: &Bytes) {
-        if self.key_shares.insert(key.clone()) {
+        if !self.can_claim_key_shares(std::slice::from_ref(key)) {
+            self.unclaimed_bytes += if self.unclaimed.insert(key.clone()) { key.len() } else { 0 };
+        } else if self.key_shares.insert(key.clone()) {
             self.key_share_bytes += key.len();
             self.add(false, Entry::KeyShare(key.clone()));
         }
+    }
+
+    /// Whether some key share rests on the tenure alone.
+    pub(crate) fn has_unclaimed_key_shares(&self) -> bool {
+        !self.unclaimed.is_empty()
+    }
+
+    /// Whether further key shares would take too much of the leader's memory.
+    pub(crate) fn has_too_many_key_shares(&self) -> bool {
+        self.unclaimed_bytes >= UNCLAIMED_BYTES_MAX
     }
 
     pub(crate) fn guard(&mut self, key: &Bytes) {
@@ -161,7 +178,7 @@ impl ReadSet {
 
     /// Whether the commit relies on locks here.
     pub(crate) fn has_claims(&self) -> bool {
-        !self.key_shares.is_empty() || !self.guards.is_empty()
+        !self.key_shares.is_empty() || !self.guards.is_empty() || self.has_unclaimed_key_shares()
     }
 
     pub(crate) fn claims(&self) -> LockClaims {
@@ -264,7 +281,7 @@ impl ReadSet {
                 Entry::Locked(key) | Entry::Requested(key, _) => release.keys.push(key),
             }
         }
-        release.key_shares.retain(|key| !self.key_shares.contains(key));
+        release.key_shares.retain(|key| !self.key_shares.contains(key) && !self.unclaimed.contains(key));
         release.guards.retain(|key| !self.guards.contains(key));
         if !release.keys.is_empty() {
             let mut keys = BTreeSet::from_iter(release.keys);
@@ -276,7 +293,7 @@ impl ReadSet {
             release.keys = keys.into_iter().collect();
             self.permanent.retain_outside(&mut release.keys);
         }
-        self.tenure.take_if(|_| self.key_shares.is_empty() && self.guards.is_empty());
+        self.tenure = self.tenure.filter(|_| self.has_claims());
         let kinds = [
             (&release.keys, LockMode::Exclusive),
             (&release.key_shares, LockMode::KeyShare),

@@ -67,6 +67,23 @@ pub trait Schema: Send + Sync {
     /// Makes the catalog's next version.
     fn renew(&self, catalog: &mut CatalogRows, renewal: Renewal) -> Result<(), TxnError>;
 
+    /// The key that some transactions validate in place of this catalog row.
+    fn marker_of(&self, key: &[u8]) -> Option<Bytes> {
+        let _ = key;
+        None
+    }
+
+    /// Waits for the open transactions that a new map would fail, and keeps new ones waiting until the result is
+    /// dropped. Correctness does not depend on this.
+    async fn pause_writers(&self) -> Box<dyn Send> {
+        Box::new(())
+    }
+
+    /// Tells the gateways that the catalog has this version.
+    async fn announce(&self, version: u64) {
+        let _ = version;
+    }
+
     /// All that is stored beside the catalog.
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError>;
 

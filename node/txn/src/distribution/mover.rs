@@ -226,14 +226,21 @@ impl Mover<'_> {
         // A transaction in doubt would be in the way only when all writers are held.
         try_join_all(sets.iter().map(|set| self.outcomes_known(*set))).await?;
         self.overseer.phase(Phase::Switching);
+        // The repair after a loss must not wait for clients.
+        let is_planned = renewal == Renewal::Announced && stored.map.closed.is_empty();
+        let _pause = if is_planned { Some(self.schema.pause_writers().await) } else { None };
         let mut next = stored.catalog.clone();
         self.schema.renew(&mut next, if self.breaks.announce { Renewal::Quiet } else { renewal })?;
         next.insert(self.schema.map_key(), map.encode());
-        let changed: Vec<_> = next
+        let mut changed: Vec<_> = next
             .iter()
             .filter(|(key, row)| stored.catalog.get(*key) != Some(row))
             .map(|(key, _)| key.clone())
             .collect();
+        let markers = Vec::from_iter(
+            changed.iter().filter(|_| renewal != Renewal::Quiet).filter_map(|key| self.schema.marker_of(key)),
+        );
+        changed.extend_from_slice(&markers);
         let mut txn = self.coordinator.begin(youngest());
         // One alone first: who holds a lock gives way to older transactions, instead of holding writers while it waits for them.
         txn.lock_get(stored.source, &[self.schema.map_key()]).await?;
@@ -252,8 +259,15 @@ impl Mover<'_> {
                     txn.put(set, key.clone(), next.get(key).cloned(), false).await?;
                 }
             }
+            for marker in &markers {
+                txn.put(set, marker.clone(), None, false).await?;
+            }
         }
-        txn.commit().await.map(drop)
+        txn.commit().await?;
+        if is_planned {
+            self.schema.announce(self.schema.version(&next)?).await;
+        }
+        Ok(())
     }
 
     /// Waits until a set has the outcomes of all that is prepared in it now.

@@ -2,6 +2,7 @@
 //!
 //! The cost of each operation depends on the changed objects only. All maps of a catalog are maintained here.
 
+mod compatibility;
 mod merge;
 mod shadowing;
 

@@ -19,6 +19,8 @@ pub(super) enum Kind {
     Real(i32, i32),
     /// Milliseconds; a number without a unit is that already.
     Milliseconds,
+    /// An amount of memory, kept in kilobytes; a number without a unit is that already.
+    Kilobytes,
     /// Whole seconds, at most as many as Linux takes for keep-alive.
     Seconds,
     /// One of these words.
@@ -152,7 +154,7 @@ pub(super) static KNOWN: &[Known] = &[
     known(
         "quorate.work_memory",
         "0",
-        Kind::Int(0, i32::MAX as i64),
+        Kind::Kilobytes,
         "Lowers the memory that a sort, join or aggregation holds before it spills, in kilobytes. 0 is automatic.",
     ),
     known(
@@ -166,6 +168,12 @@ pub(super) static KNOWN: &[Known] = &[
         "postgresql",
         Kind::Word(&["postgresql", "strict"]),
         "With strict, FOR KEY SHARE blocks updates, and ROLLBACK TO keeps row locks.",
+    ),
+    known(
+        "quorate.sequences",
+        "per_instance",
+        Kind::Fixed,
+        "The database's option SEQUENCES when the session began: ordered or per_instance.",
     ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),

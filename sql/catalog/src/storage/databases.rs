@@ -24,6 +24,8 @@ pub struct NewDatabase {
     pub template: Option<u32>,
     /// Its default isolation level. A copy takes that of its template instead.
     pub isolation: Isolation,
+    /// Whether SEQUENCES is `ordered`; `None` for the template's option, or else the grid's default.
+    pub has_ordered_sequences: Option<bool>,
 }
 
 /// A change of an existing database.

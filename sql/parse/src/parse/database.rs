@@ -47,6 +47,8 @@ pub struct DatabaseOptions {
     pub connection_limit: Option<i32>,
     pub is_template: Option<bool>,
     pub allows_connections: Option<bool>,
+    /// Whether SEQUENCES is `ordered`.
+    pub has_ordered_sequences: Option<bool>,
 }
 
 impl DatabaseStatement {
@@ -93,6 +95,15 @@ impl WrittenOption {
         }
     }
 
+    fn is_ordered(&self) -> Result<bool, Error> {
+        match self.value.as_deref().map(str::to_lowercase).as_deref() {
+            None | Some("ordered") => Ok(true),
+            Some("per_instance") => Ok(false),
+            Some(other) => Err(invalid(format!("invalid value for option \"sequences\": \"{other}\""))
+                .with_hint("Valid values are \"ordered\" and \"per_instance\".")),
+        }
+    }
+
     fn connection_limit(&self) -> Result<i32, Error> {
         match self.value.as_deref().map_or(Ok(-1), str::parse) {
             Ok(limit @ -1..) => Ok(limit),
@@ -112,6 +123,7 @@ impl DatabaseOptions {
             "connection_limit" => self.connection_limit = Some(option.connection_limit()?),
             "is_template" => self.is_template = Some(option.boolean(false)?),
             "allow_connections" => self.allows_connections = Some(option.boolean(true)?),
+            "sequences" => self.has_ordered_sequences = Some(option.is_ordered()?),
             "tablespace" => option.value.as_deref().map_or(Ok(()), check_tablespace)?,
             _ => return Err(option.unknown()),
         }

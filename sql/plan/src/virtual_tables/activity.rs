@@ -77,6 +77,7 @@ fn kind(lock: &Lock) -> &'static str {
     match lock.target {
         LockTarget::Advisory(_) => "advisory",
         LockTarget::Transaction(_) => "transactionid",
+        LockTarget::Relation(..) => "relation",
     }
 }
 
@@ -89,8 +90,8 @@ fn advisory(lock: &Lock) -> Option<(u32, u32, i16)> {
 system_table! {
     LOCKS = "pg_catalog"."pg_locks"(12073), |sources| sources.others.locks()?, |lock| {
         "locktype" "text" = kind(&lock);
-        "database" "oid" = advisory(&lock).map(|_| Value::Oid(sources.context.database_oid()));
-        "relation" "oid" = Value::Null;
+        "database" "oid" = (kind(&lock) != "transactionid").then(|| Value::Oid(sources.context.database_oid()));
+        "relation" "oid" = if let LockTarget::Relation(oid, _) = lock.target { Value::Oid(oid) } else { Value::Null };
         "page" "int4" = Value::Null;
         "tuple" "int2" = Value::Null;
         "virtualxid" "text" = Value::Null;
@@ -103,6 +104,7 @@ system_table! {
         "mode" "text" = match lock.target {
             LockTarget::Advisory(advisory) if !advisory.shared => "ExclusiveLock",
             LockTarget::Transaction(_) if lock.is_granted => "ExclusiveLock",
+            LockTarget::Relation(_, mode) => mode,
             _ => "ShareLock",
         };
         "granted" "bool" = lock.is_granted;

@@ -162,6 +162,7 @@ impl Changes<'_> {
         }
         self.note_change(&old.key, true, transaction)?;
         let partitions = self.partition_writer()?;
+        partitions.current.writer.lock_for_move(&old, &run.context, transaction).await?;
         partitions.current.writer.change(Some(&old), None, &run.context, transaction).await?;
         if has_effects {
             partitions.current.writer.write_held(transaction).await?;

@@ -1,7 +1,8 @@
 //! Children are added while others lock their parent, and delete it if it has none. No child is ever deleted.
 //!
-//! Both foreign keys cascade, so a child that gets past the parent's lock is lost. Only one of them has an index. At
-//! READ COMMITTED, PostgreSQL runs all of this without 40001 or 40P01.
+//! Both foreign keys cascade, so a child that gets past the parent's lock is lost. Only one of them has an index. A
+//! stream of migrations changes both tables meanwhile. At READ COMMITTED, PostgreSQL runs all of this without 40001 or
+//! 40P01.
 
 use std::collections::HashSet;
 
@@ -16,6 +17,20 @@ use crate::history::{Operation, acknowledged};
 
 /// Operations from one parent to the next.
 const ROUND: i64 = 4;
+/// Operations from one migration to the next.
+const MIGRATION_EVERY: i64 = 7 * ROUND;
+
+/// Run in turn. Each fits any state of the tables, since some fail and some overtake others. `@` is the parent table.
+const MIGRATIONS: [&str; 8] = [
+    "ALTER TABLE @_child ADD COLUMN IF NOT EXISTS note text DEFAULT 'new'",
+    "ALTER TABLE @ SET (fillfactor = 80)",
+    "CREATE INDEX IF NOT EXISTS @_visits ON @ (visits)",
+    "COMMENT ON TABLE @_child IS 'children'",
+    "ALTER TABLE @ ALTER visits SET NOT NULL",
+    "ALTER TABLE @_child DROP COLUMN IF EXISTS note",
+    "DROP INDEX IF EXISTS @_visits",
+    "ALTER TABLE @ ALTER visits DROP NOT NULL",
+];
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
@@ -26,6 +41,7 @@ pub(super) enum Action {
         parent: i64,
     },
     DeleteIfChildless(i64),
+    Migrate(usize),
     /// The parents and children that exist at the end of the run.
     Audit {
         parents: Vec<i64>,
@@ -63,6 +79,7 @@ impl Workload for ParentLock {
         let parent = id - id % ROUND - 3 * ROUND;
         match id % ROUND {
             0 => Action::AddParent(id),
+            _ if id % MIGRATION_EVERY == 1 => Action::Migrate((id / MIGRATION_EVERY) as usize % MIGRATIONS.len()),
             _ if rng.random_ratio(1, 3) => Action::DeleteIfChildless(parent),
             _ => Action::AddChild { id, parent },
         }
@@ -98,6 +115,7 @@ impl Workload for ParentLock {
                     client.execute(format!("DELETE FROM {table} WHERE id = {parent}")).await?;
                 }
             }
+            Action::Migrate(number) => client.execute(MIGRATIONS[*number].replace('@', &table.to_string())).await?,
             Action::Audit { parents, children } => {
                 client.begin(true).await?;
                 *children = client.numbers(format!("SELECT id FROM {table}_child")).await?;

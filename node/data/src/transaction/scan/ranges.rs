@@ -15,7 +15,7 @@ impl SessionTransaction {
     pub(in crate::transaction) async fn scan_many(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         let in_view = scan.client && self.weak.is_some();
         if !in_view {
-            self.relies_on_map().await;
+            self.relies_on_map().await?;
         }
         let mut ranges: Vec<(Vec<SetId>, _)> = Vec::with_capacity(scan.ranges.len());
         for (number, (placement, range)) in scan.ranges.iter().enumerate() {

@@ -20,7 +20,16 @@ const GRID_BACKUPS_MAX: usize = JOBS_MAX / 2;
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
         require("A backup", Feature::Backups.level(), self.level)?;
-        if let Change::Create { lineage, replica_sets, locale, isolation, has_postgresql_locks, .. } = change {
+        if let Change::Create {
+            lineage,
+            replica_sets,
+            locale,
+            isolation,
+            has_postgresql_locks,
+            has_ordered_sequences,
+            ..
+        } = change
+        {
             if !locale.is_default() {
                 require("A database with a locale of its own", Feature::SqlDatabases.level(), self.level)?;
             }
@@ -35,6 +44,7 @@ impl Model {
             self.database_mut(number).backups.lineage = lineage.wrapping_add(1);
             self.database_mut(number).options.locale = locale.clone();
             self.database_mut(number).options.has_postgresql_locks = *has_postgresql_locks;
+            self.database_mut(number).options.has_ordered_sequences = *has_ordered_sequences;
         }
         let (run, number) = (self.sequence + 1, self.existing(name)?.number);
         // A database may have been renamed since the folder was chosen.

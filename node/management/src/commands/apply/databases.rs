@@ -39,15 +39,28 @@ impl Model {
             }
             Change::RestoreGrid(restore) => self.restore_grid(restore, at),
             Change::Rename { database, name, by } => self.rename(*database, name, by, at),
-            Change::Alter { database, connection_limit, is_template, allows_connections, by } => {
+            Change::Alter {
+                database,
+                connection_limit,
+                is_template,
+                allows_connections,
+                has_ordered_sequences,
+                by,
+            } => {
+                self.admit_sequences_option(*has_ordered_sequences)?;
                 let name = self.visible(*database)?.name.clone();
                 let options = &mut self.database_mut(*database).options;
                 options.connection_limit = connection_limit.map_or(options.connection_limit, |n| n.try_into().ok());
                 options.is_template = is_template.unwrap_or(options.is_template);
                 options.refuses_connections = allows_connections.map_or(options.refuses_connections, |allows| !allows);
+                options.has_ordered_sequences = has_ordered_sequences.unwrap_or(options.has_ordered_sequences);
                 Ok(self.changed(at, format!("options of database {name} changed by {by:?}")))
             }
         }
+    }
+
+    fn admit_sequences_option(&self, option: Option<bool>) -> Result<(), Refused> {
+        option.map_or(Ok(()), |_| require("The option SEQUENCES", Feature::OrderedSequences.level(), self.level))
     }
 
     /// A database that sessions can see.
@@ -68,6 +81,8 @@ impl Model {
         }
         let Definition { name, owner, template, mut options, .. } = definition.clone();
         options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
+        options.has_ordered_sequences = self.level >= Feature::OrderedSequences.level();
+        self.admit_sequences_option(definition.has_ordered_sequences)?;
         let (mut replica_sets, mut isolation, mut lineage) = (None, definition.isolation, 0);
         if let Some(template) = template {
             let template = self.visible(template)?;
@@ -77,9 +92,11 @@ impl Model {
             }
             (replica_sets, isolation) = (template.sets.len().try_into().ok(), template.isolation);
             options.has_postgresql_locks = template.options.has_postgresql_locks;
+            options.has_ordered_sequences = template.options.has_ordered_sequences;
             // As after a restore: new hidden row ids must differ from the copied ones.
             lineage = template.backups.lineage.wrapping_add(1);
         }
+        options.has_ordered_sequences = definition.has_ordered_sequences.unwrap_or(options.has_ordered_sequences);
         let number = self.next.database;
         self.create_database(&name, replica_sets, at)?;
         let database = self.database_mut(number);

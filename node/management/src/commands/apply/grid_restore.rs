@@ -30,6 +30,7 @@ impl Model {
                 locale: origin.locale.clone(),
                 isolation: *isolation,
                 has_postgresql_locks: options.has_postgresql_locks,
+                has_ordered_sequences: options.has_ordered_sequences,
             };
             let number = next.next.database;
             next.change_backups(name, &create, at)?;

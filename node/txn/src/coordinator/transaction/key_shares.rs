@@ -44,6 +44,11 @@ impl Transaction {
         })
     }
 
+    /// Whether the transaction holds so many key shares in a set that it should lock a range instead of further keys.
+    pub fn has_too_many_key_shares(&self, set: SetId) -> bool {
+        self.parts.iter().any(|part| part.link.set == set && part.spans.has_too_many_key_shares())
+    }
+
     /// Holds rows against removal, and returns the newest values of the reads of each check. Without reads, the
     /// snapshot moves up to the rows, so that earlier reads which their last writers have changed are a conflict now.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
@@ -51,6 +56,9 @@ impl Transaction {
         for (number, response) in self.request_all(checks, LockMode::KeyShare).await? {
             let at = self.part(checks[number].set);
             checks[number].rows.iter().for_each(|key| self.parts[at].spans.key_share(key));
+            if self.parts[at].spans.has_unclaimed_key_shares() {
+                self.rely_on_tenure(at, response.tenure)?;
+            }
             responses.push((number, response));
         }
         for (number, response) in responses {

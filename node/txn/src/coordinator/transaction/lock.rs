@@ -256,7 +256,7 @@ impl Transaction {
                 LockMode::KeyShare => part.spans.key_share(key),
                 LockMode::Guard => part.spans.guard(key),
                 _ if self.shared.config.breaks.locked => {}
-                LockMode::Unlocked => part.spans.point(key.clone()),
+                LockMode::Unlocked => part.spans.point((self.marker_of)(key).unwrap_or_else(|| key.clone())),
                 _ => part.spans.locked(key.clone()),
             }
             if how.mode.is_exclusive() && keys.len() <= HELD_ROWS_MAX && (row.value.is_some() || !how.only_rows) {

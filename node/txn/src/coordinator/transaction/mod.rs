@@ -30,6 +30,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
@@ -79,6 +80,9 @@ pub struct ReadCounters {
     pub sets: Vec<SetId>,
 }
 
+/// Gives the key that is validated in place of another, if it has one. See [`Transaction::validate_markers`].
+pub type MarkerOf = fn(&[u8]) -> Option<Bytes>;
+
 /// One transaction. Dropping it without [`Transaction::commit`] rolls it back; its locks are dropped in the background.
 pub struct Transaction {
     shared: Arc<Shared>,
@@ -111,6 +115,7 @@ pub struct Transaction {
     crossed: Option<u64>,
     /// See [`Transaction::scope_reads_to_savepoints`].
     logs_reads: bool,
+    marker_of: MarkerOf,
     /// The number of the last [`crate::protocol::LockRelease`].
     releases: u64,
     /// See [`Transaction::take_move_after`].
@@ -185,6 +190,7 @@ impl Transaction {
             savepoints: Vec::new(),
             crossed: None,
             logs_reads: false,
+            marker_of: |_| None,
             releases: 0,
             newest_move: None,
             marks: Vec::new(),
@@ -204,6 +210,12 @@ impl Transaction {
         transaction.set_snapshot(at);
         transaction.past = true;
         transaction
+    }
+
+    /// From now on, a key that is read without a lock and has a marker is not validated; its marker is. Every writer
+    /// whose change must conflict with such a read has to write the marker too (rule 14, catalog validation).
+    pub fn validate_markers(&mut self, marker_of: MarkerOf) {
+        self.marker_of = marker_of;
     }
 
     /// Whether it reads at an epoch.

@@ -1,0 +1,284 @@
+//! Table locks, which make DDL wait for the open writers below SERIALIZABLE on all gateways, and new writers for DDL.
+//!
+//! A writer records its [`Usage`] of a table at its own gateway alone, which costs no message. DDL and LOCK TABLE place
+//! a [`Block`] at every gateway. Correctness does not depend on these locks: if one is lost, or a gateway does not
+//! respond, catalog validation (rule 14) fails the writer.
+//!
+//! This file has one gateway's lock table. [`holder`] acquires locks for a transaction, and [`waits`] looks at all
+//! gateways to find deadlocks and abandoned blocks.
+
+mod holder;
+mod waits;
+
+use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+pub(crate) use self::holder::{TableHolder, WaitPolicy};
+use crate::store::catalog::MAP;
+
+/// A block under this id applies to every table.
+pub(crate) const ALL_TABLES: u32 = MAP;
+
+/// How long a gateway delays its response while the awaited users remain.
+const POLL_MAX: Duration = Duration::from_millis(100);
+
+/// A transaction's id.
+type Txn = u64;
+
+/// The way in which a transaction depends on a table or sequence. Usages do not conflict with each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Usage {
+    /// Its commit relies on the definition.
+    Definition,
+    /// It also changes rows, or locks them exclusively.
+    Write,
+}
+
+/// The usages that a transaction keeps out. Blocks do not conflict with each other: DDL locks order their owners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Block {
+    Writes,
+    All,
+}
+
+/// Blocks by the id of their table.
+pub(crate) type Blocks = BTreeMap<u32, Block>;
+
+fn exclude(blocks: &Blocks, usages: &[(u32, Usage)]) -> bool {
+    usages.iter().any(|(table, usage)| {
+        let mut matching = [table, &ALL_TABLES].into_iter().filter_map(|id| blocks.get(id));
+        matching.any(|block| *block == Block::All || *usage == Usage::Write)
+    })
+}
+
+/// The effect of requested blocks on new users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Stage {
+    /// None: the owner has postponed itself.
+    Postponed,
+    /// They wait, unless the owner is waiting for them.
+    Queued,
+    /// They wait. A gateway that has users demotes this to [`Stage::Queued`].
+    Claimed,
+}
+
+/// All blocks of one transaction. Each message replaces the previous one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct OwnerState {
+    /// Rises with each message, so that a late one has no effect.
+    number: u64,
+    granted: Blocks,
+    requested: Blocks,
+    stage: Stage,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// The response lists the users that conflict with the requested blocks. It is delayed while an awaited one
+    /// remains.
+    Block {
+        owner: Txn,
+        state: OwnerState,
+        awaited: Vec<Txn>,
+    },
+    Release {
+        owner: Txn,
+    },
+    /// The response is a [`Report`].
+    Report {
+        with_usages: bool,
+    },
+}
+
+/// A transaction that another waits for.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Blocker {
+    txn: Txn,
+    /// It is only ahead in the queue, and may be passed to resolve a deadlock.
+    is_queued: bool,
+}
+
+/// A waiting transaction.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Wait {
+    age: u64,
+    /// The usages that it wants. Empty if it waits to place blocks.
+    usages: Vec<(u32, Usage)>,
+    blockers: Vec<Blocker>,
+    /// The owners of queued blocks that it may pass.
+    passes: Vec<Txn>,
+}
+
+/// The state of one gateway.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Report {
+    /// Of its own transactions.
+    usages: HashMap<Txn, Vec<(u32, Usage)>>,
+    /// Of the transactions of all gateways.
+    owners: BTreeMap<Txn, OwnerState>,
+    /// Of its own transactions.
+    waits: BTreeMap<Txn, Wait>,
+}
+
+impl Report {
+    fn users(&self, owner: Txn, blocks: &Blocks) -> Vec<Txn> {
+        let conflicting = self.usages.iter().filter(|(txn, usages)| **txn != owner && exclude(blocks, usages));
+        conflicting.map(|(txn, _)| *txn).collect()
+    }
+
+    fn blockers(&self, txn: Txn, wanted: &[(u32, Usage)]) -> Vec<Blocker> {
+        let held = self.usages.get(&txn).map_or(&[][..], Vec::as_slice);
+        let passes = |owner| self.waits.get(&txn).is_some_and(|wait| wait.passes.contains(owner));
+        let blockers = self.owners.iter().filter(|(owner, _)| **owner != txn).filter_map(|(owner, state)| {
+            let is_requested = |stage| state.stage == stage && exclude(&state.requested, wanted);
+            let is_blocked = exclude(&state.granted, wanted) || is_requested(Stage::Claimed);
+            let is_behind = || is_requested(Stage::Queued) && !exclude(&state.requested, held) && !passes(owner);
+            (is_blocked || is_behind()).then_some(Blocker { txn: *owner, is_queued: !is_blocked })
+        });
+        blockers.collect()
+    }
+}
+
+/// The table locks of one database at this gateway.
+pub(crate) struct TableLocks {
+    state: Mutex<Report>,
+    /// Whether `state` has owners.
+    has_blocks: AtomicBool,
+    /// Notified after every change that may end a wait.
+    changed: Notify,
+    deadlock_timeout: Duration,
+}
+
+impl TableLocks {
+    pub(crate) fn new(deadlock_timeout: Duration) -> TableLocks {
+        TableLocks { state: Mutex::default(), has_blocks: false.into(), changed: Notify::new(), deadlock_timeout }
+    }
+
+    /// Whether any transaction has or wants a block.
+    pub(crate) fn has_blocks(&self) -> bool {
+        self.has_blocks.load(Ordering::Relaxed)
+    }
+
+    /// Changes the state, and wakes those who wait.
+    fn change<T>(&self, change: impl FnOnce(&mut Report) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        let had_blocks = self.has_blocks.swap(!state.owners.is_empty(), Ordering::Relaxed);
+        drop(state);
+        // Without blocks, nobody waits.
+        if had_blocks {
+            self.changed.notify_waiters();
+        }
+        result
+    }
+
+    /// Grants all of the usages or none. Otherwise it updates the transaction's wait, if it has one.
+    fn try_use(&self, txn: Txn, wanted: &[(u32, Usage)]) -> bool {
+        let mut state = self.state.lock();
+        let blockers = state.blockers(txn, wanted);
+        let is_free = blockers.is_empty();
+        if is_free {
+            state.usages.entry(txn).or_default().extend_from_slice(wanted);
+        }
+        if let Some(wait) = state.waits.get_mut(&txn) {
+            wait.blockers = blockers;
+        }
+        is_free
+    }
+
+    /// Stores an owner's blocks, and returns the users that conflict with the requested ones.
+    fn place(&self, owner: Txn, mut new: OwnerState) -> Vec<Txn> {
+        self.change(|state| {
+            let users = state.users(owner, &new.requested);
+            if !users.is_empty() {
+                new.stage = new.stage.min(Stage::Queued);
+            }
+            if state.owners.get(&owner).is_none_or(|old| old.number < new.number) {
+                state.owners.insert(owner, new);
+            }
+            users
+        })
+    }
+
+    /// As [`TableLocks::place`], but returns only when the `awaited` users have ended or [`POLL_MAX`] has passed.
+    async fn place_and_poll(&self, owner: Txn, new: OwnerState, awaited: &[Txn]) -> Vec<Txn> {
+        let requested = new.requested.clone();
+        let mut users = self.place(owner, new);
+        let ended = async {
+            while users.iter().any(|user| awaited.contains(user)) {
+                let mut changed = pin!(self.changed.notified());
+                changed.as_mut().enable();
+                users = self.state.lock().users(owner, &requested);
+                if users.iter().any(|user| awaited.contains(user)) {
+                    changed.await;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(POLL_MAX, ended).await;
+        users
+    }
+
+    /// Removes everything that a transaction holds here.
+    fn release(&self, txn: Txn) {
+        self.change(|state| {
+            state.usages.remove(&txn);
+            state.owners.remove(&txn);
+        });
+    }
+
+    /// Serves an encoded request of any gateway.
+    pub(super) async fn answer(&self, request: &[u8]) -> Option<Bytes> {
+        let response = match postcard::from_bytes(request).ok()? {
+            Request::Block { owner, state, awaited } => {
+                postcard::to_stdvec(&self.place_and_poll(owner, state, &awaited).await)
+            }
+            Request::Release { owner } => {
+                self.release(owner);
+                Ok(Vec::new())
+            }
+            Request::Report { with_usages } => {
+                let state = self.state.lock();
+                let usages = if with_usages { state.usages.clone() } else { HashMap::new() };
+                postcard::to_stdvec(&Report { usages, owners: state.owners.clone(), waits: state.waits.clone() })
+            }
+        };
+        response.ok().map(Bytes::from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(number: u64, table: u32, block: Block, stage: Stage) -> OwnerState {
+        OwnerState { number, granted: Blocks::new(), requested: [(table, block)].into(), stage }
+    }
+
+    #[test]
+    fn a_queued_block_stops_new_users_but_not_those_that_it_waits_for() {
+        let locks = TableLocks::new(Duration::ZERO);
+        assert!(locks.try_use(1, &[(7, Usage::Definition)]));
+        assert_eq!(locks.place(9, request(1, 7, Block::All, Stage::Claimed)), [1]);
+        assert!(locks.try_use(1, &[(7, Usage::Write)]) && !locks.try_use(2, &[(7, Usage::Definition)]));
+        assert!(locks.try_use(2, &[(8, Usage::Write)]));
+        locks.place(9, request(3, 7, Block::All, Stage::Postponed));
+        locks.place(9, request(2, 7, Block::All, Stage::Claimed));
+        assert!(locks.try_use(2, &[(7, Usage::Definition)]), "a late message has no effect");
+    }
+
+    #[test]
+    fn a_block_of_writes_admits_other_users_and_one_of_all_tables_admits_none() {
+        let locks = TableLocks::new(Duration::ZERO);
+        assert!(locks.place(9, request(1, 7, Block::Writes, Stage::Claimed)).is_empty());
+        assert!(locks.try_use(1, &[(7, Usage::Definition)]) && !locks.try_use(1, &[(7, Usage::Write)]));
+        assert_eq!(locks.place(10, request(1, ALL_TABLES, Block::All, Stage::Claimed)), [1]);
+        assert!(!locks.try_use(2, &[(8, Usage::Definition)]));
+    }
+}

@@ -1,0 +1,224 @@
+//! The table locks of one transaction, and its waits for them.
+//!
+//! ```text
+//! claim at all gateways ─ no users anywhere ─────────────────────────────────→ granted
+//!                       └ queue until the users have ended → claim again
+//!                           └ if it yields, after a time slice: postpone until those users have ended → claim again
+//! ```
+//!
+//! Every future here may be dropped: its wait and its request are then withdrawn.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_txn::coordinator::{RetryCause, TxnError};
+use quorate_txn::protocol::TxnId;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::{Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait};
+use crate::database::state::DatabaseState;
+use crate::store::catalog::table_key;
+
+/// How long a request that yields keeps new users waiting at its first attempt. The slice doubles with each further
+/// one, so that the request gets past writers that always overlap.
+const SLICE_FIRST: Duration = Duration::from_millis(200);
+const SLICE_MAX: Duration = Duration::from_millis(3200);
+/// How long the end of a transaction waits for the gateways to remove its blocks.
+const RELEASE_MAX: Duration = Duration::from_millis(250);
+
+/// How a transaction waits.
+#[derive(Clone, Copy)]
+pub(crate) struct WaitPolicy {
+    /// The wait then fails with [`TxnError::Busy`].
+    pub(crate) timeout: Option<Duration>,
+    /// A request for blocks postpones itself instead of keeping new users waiting for long.
+    pub(crate) yields: bool,
+}
+
+/// Dropping it releases the locks.
+pub(crate) struct TableHolder {
+    database: Arc<DatabaseState>,
+    txn: Txn,
+    age: u64,
+    usages: BTreeMap<u32, Usage>,
+    granted: Blocks,
+    /// The number of its last message about blocks; 0 if the other gateways know of none.
+    messages: u64,
+}
+
+/// Shows a transaction as waiting until it is dropped.
+struct WaitEntry<'a>(&'a DatabaseState, Txn);
+
+impl Drop for WaitEntry<'_> {
+    fn drop(&mut self) {
+        self.0.table_locks.state.lock().waits.remove(&self.1);
+    }
+}
+
+/// A request for blocks. It is withdrawn when it is dropped, unless it is empty by then.
+struct BlockRequest<'a> {
+    holder: &'a mut TableHolder,
+    blocks: Blocks,
+}
+
+impl BlockRequest<'_> {
+    /// Returns the conflicting users at all gateways that respond.
+    async fn send(&mut self, stage: Stage, awaited: &[Txn]) -> Vec<Txn> {
+        let request = self.holder.next_message(self.blocks.clone(), stage, awaited);
+        self.holder.database.broadcast::<Vec<Txn>>(&request).await.into_iter().flat_map(|(_, users)| users).collect()
+    }
+
+    fn show(&self, users: &[Txn]) {
+        if let Some(wait) = self.holder.database.table_locks.state.lock().waits.get_mut(&self.holder.txn) {
+            wait.blockers = users.iter().map(|txn| Blocker { txn: *txn, is_queued: false }).collect();
+        }
+    }
+
+    /// Returns once a claim has succeeded.
+    async fn outlast(&mut self, mut users: Vec<Txn>, yields: bool) {
+        let (mut slice, mut since) = (SLICE_FIRST, Instant::now());
+        while !users.is_empty() {
+            self.show(&users);
+            if yields && since.elapsed() >= slice {
+                let earliest = Instant::now() + slice;
+                while !users.is_empty() {
+                    let remaining = self.send(Stage::Postponed, &users).await;
+                    users.retain(|user| remaining.contains(user));
+                    self.show(&users);
+                }
+                tokio::time::sleep_until(earliest).await;
+                (slice, since) = ((slice * 2).min(SLICE_MAX), Instant::now());
+            } else {
+                users = self.send(Stage::Queued, &users).await;
+            }
+            if users.is_empty() {
+                users = self.send(Stage::Claimed, &[]).await;
+            }
+        }
+    }
+}
+
+impl Drop for BlockRequest<'_> {
+    fn drop(&mut self) {
+        if !self.blocks.is_empty() {
+            let withdrawal = self.holder.next_message(Blocks::new(), Stage::Postponed, &[]);
+            self.holder.tell_others(withdrawal);
+        }
+    }
+}
+
+impl TableHolder {
+    pub(crate) fn new(database: Arc<DatabaseState>, txn: TxnId, age: u64) -> TableHolder {
+        TableHolder { database, txn: txn.0, age, usages: BTreeMap::new(), granted: Blocks::new(), messages: 0 }
+    }
+
+    /// Whether it has this usage of a table, or a stronger one.
+    pub(crate) fn has(&self, table: u32, usage: Usage) -> bool {
+        self.usages.get(&table).is_some_and(|held| *held >= usage)
+    }
+
+    /// Takes all of the usages, if that needs no wait. Each must be stronger than the one that is held.
+    pub(crate) fn try_use(&mut self, wanted: &[(u32, Usage)]) -> bool {
+        let is_granted = self.database.table_locks.try_use(self.txn, wanted);
+        if is_granted {
+            self.usages.extend(wanted.iter().copied());
+        }
+        is_granted
+    }
+
+    /// As [`TableHolder::try_use`], but waits for the blocks that are in the way.
+    pub(crate) async fn await_use(
+        &mut self,
+        wanted: &[(u32, Usage)],
+        timeout: Option<Duration>,
+    ) -> Result<(), TxnError> {
+        let (database, txn) = (self.database.clone(), self.txn);
+        let wait = Wait { age: self.age, usages: wanted.to_vec(), ..Wait::default() };
+        let granted = async {
+            loop {
+                let mut changed = pin!(database.table_locks.changed.notified());
+                changed.as_mut().enable();
+                if self.try_use(wanted) {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        supervise(&database, txn, wait, wanted.first().map(|(table, _)| *table), timeout, granted).await
+    }
+
+    /// Places blocks at all gateways, and waits until their tables have no conflicting users.
+    pub(crate) async fn block(&mut self, mut blocks: Blocks, policy: WaitPolicy) -> Result<(), TxnError> {
+        blocks.retain(|table, block| self.granted.get(table).is_none_or(|held| *held < *block));
+        let Some(table) = blocks.keys().next().copied() else { return Ok(()) };
+        let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
+        let mut request = BlockRequest { holder: self, blocks };
+        let users = request.send(Stage::Claimed, &[]).await;
+        if !users.is_empty() {
+            supervise(&database, txn, wait, Some(table), policy.timeout, request.outlast(users, policy.yields)).await?;
+        }
+        request.holder.granted.append(&mut request.blocks);
+        Ok(())
+    }
+
+    /// Releases the locks, and waits a moment for that: a client that is told of the end must not meet them again.
+    pub(crate) async fn release(mut self) {
+        if let Some(told) = self.begin_release() {
+            drop(tokio::time::timeout(RELEASE_MAX, told).await);
+        }
+    }
+
+    fn begin_release(&mut self) -> Option<JoinHandle<()>> {
+        self.database.table_locks.release(self.txn);
+        (std::mem::take(&mut self.messages) > 0).then(|| self.tell_others(Request::Release { owner: self.txn }))?
+    }
+
+    /// The message takes effect at this gateway at once, whose copy tells others that the owner is alive.
+    fn next_message(&mut self, requested: Blocks, stage: Stage, awaited: &[Txn]) -> Request {
+        self.messages += 1;
+        let state = OwnerState { number: self.messages, granted: self.granted.clone(), requested, stage };
+        self.database.table_locks.place(self.txn, state.clone());
+        Request::Block { owner: self.txn, state, awaited: awaited.to_vec() }
+    }
+
+    /// Sends a message in the background. If it is lost, the first waiter at each gateway notices.
+    fn tell_others(&self, request: Request) -> Option<JoinHandle<()>> {
+        let database = self.database.clone();
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        Some(runtime.spawn(async move { database.tell_others(&request).await }))
+    }
+}
+
+impl Drop for TableHolder {
+    fn drop(&mut self) {
+        self.begin_release();
+    }
+}
+
+/// Runs a wait until it is `granted`, times out, or is chosen to resolve a deadlock.
+async fn supervise(
+    database: &DatabaseState,
+    txn: Txn,
+    wait: Wait,
+    table: Option<u32>,
+    timeout: Option<Duration>,
+    granted: impl Future<Output = ()>,
+) -> Result<(), TxnError> {
+    database.table_locks.state.lock().waits.insert(txn, wait);
+    let (_entry, key) = (WaitEntry(database, txn), table.map(table_key));
+    tokio::select! {
+        biased;
+        () = granted => Ok(()),
+        () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
+            let state = database.table_locks.state.lock();
+            let with = state.waits.get(&txn).and_then(|wait| wait.blockers.first()).map(|blocker| TxnId(blocker.txn));
+            Err(TxnError::Busy { key, with })
+        }
+        with = database.watch_wait(txn) => {
+            Err(TxnError::Retry { cause: RetryCause::Deadlock, key, with: Some(TxnId(with)) })
+        }
+    }
+}

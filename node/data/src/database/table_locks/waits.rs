@@ -1,0 +1,191 @@
+//! The table locks of all gateways together: deadlocks, abandoned blocks, and `pg_locks`.
+//!
+//! A cycle that includes a table lock includes a transaction that waits for one, so only those look for such cycles.
+//! A cycle through a queued block ends when the waiter passes it. Any other needs a victim. The owner of a block is
+//! preferred, because an autocommit migration is retried unseen and an application's block is not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{join, join_all};
+use quorate_levels::Feature;
+use quorate_sql::storage::{Gateways as _, HeldTable};
+use quorate_txn::protocol::TxnId;
+use serde::de::DeserializeOwned;
+
+use super::{Block, OwnerState, Report, Request, Txn, Usage, Wait};
+use crate::database::gateways::TABLE_LOCKS_TAG;
+use crate::database::state::DatabaseState;
+
+/// The pauses between two checks double from `deadlock_timeout` up to this, unless that is longer.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+
+fn encode(request: &Request) -> Bytes {
+    postcard::to_extend(request, vec![TABLE_LOCKS_TAG]).expect("numbers always serialize").into()
+}
+
+fn gateway_of(txn: Txn) -> u32 {
+    TxnId(txn).gateway().instance()
+}
+
+/// Who waits for whom, in the whole database.
+struct WaitGraph {
+    tables: BTreeMap<Txn, Wait>,
+    rows: Vec<(Txn, Txn)>,
+}
+
+impl WaitGraph {
+    /// Whether `from` waits for `to`, however indirectly. `counts` selects among the waits for tables.
+    fn leads(&self, from: Txn, to: Txn, counts: impl Fn(Txn, &Wait, bool) -> bool) -> bool {
+        let (mut next, mut seen) = (vec![from], BTreeSet::from([from]));
+        while let Some(txn) = next.pop() {
+            let rows = self.rows.iter().filter(|(waiter, _)| *waiter == txn).map(|(_, holder)| *holder);
+            let blockers =
+                self.tables.get(&txn).into_iter().flat_map(|wait| wait.blockers.iter().map(move |it| (wait, it)));
+            let tables = blockers.filter(|(wait, it)| counts(txn, wait, it.is_queued)).map(|(_, it)| it.txn);
+            next.extend(rows.chain(tables).filter(|holder| seen.insert(*holder)));
+        }
+        seen.contains(&to)
+    }
+
+    /// The owners of queued blocks that a waiter has to pass, because they are waiting for it.
+    fn passes(&self, txn: Txn) -> Vec<Txn> {
+        let queued = self.tables.get(&txn).into_iter().flat_map(|wait| &wait.blockers).filter(|it| it.is_queued);
+        queued.map(|it| it.txn).filter(|owner| self.leads(*owner, txn, |_, _, _| true)).collect()
+    }
+
+    /// The next transaction in a cycle whose victim is `txn`.
+    fn deadlock(&self, txn: Txn) -> Option<Txn> {
+        let rank = |txn, wait: &Wait| (wait.usages.is_empty(), wait.age, txn);
+        let own = self.tables.get(&txn)?;
+        let counts = |other, wait: &Wait, is_queued: bool| !is_queued && rank(other, wait) < rank(txn, own);
+        own.blockers.iter().find(|it| !it.is_queued && self.leads(it.txn, txn, counts)).map(|it| it.txn)
+    }
+}
+
+impl DatabaseState {
+    /// The responses of all gateways that give one, with their numbers.
+    pub(super) async fn broadcast<T: DeserializeOwned>(&self, request: &Request) -> Vec<(u32, T)> {
+        let (request, mut gateways) = (encode(request), BTreeSet::from_iter(self.numbers()));
+        gateways.insert(self.own());
+        let responses = join_all(gateways.iter().map(|gateway| self.ask(*gateway, request.clone()))).await;
+        let decoded = responses.into_iter().map(|response| postcard::from_bytes(&response?).ok());
+        gateways.into_iter().zip(decoded).filter_map(|(gateway, response)| Some((gateway, response?))).collect()
+    }
+
+    pub(super) async fn tell_others(&self, request: &Request) {
+        let (request, mut others) = (encode(request), self.numbers());
+        others.retain(|gateway| *gateway != self.own());
+        join_all(others.into_iter().map(|gateway| self.ask(gateway, request.clone()))).await;
+    }
+
+    /// The transactions of each gateway as that gateway reports them.
+    async fn survey(&self, with_usages: bool) -> Report {
+        let mut all = Report::default();
+        if self.feature_level() >= Feature::TableLocks.level() {
+            for (gateway, report) in self.broadcast::<Report>(&Request::Report { with_usages }).await {
+                all.usages.extend(report.usages);
+                all.waits.extend(report.waits);
+                all.owners.extend(report.owners.into_iter().filter(|(owner, _)| gateway_of(*owner) == gateway));
+            }
+        }
+        all
+    }
+
+    async fn wait_graph(&self) -> (WaitGraph, BTreeMap<Txn, OwnerState>) {
+        let (report, rows) = join(self.survey(false), self.coordinator.waits()).await;
+        let rows = rows.into_iter().map(|wait| (wait.txn.0, wait.holder.0)).collect();
+        (WaitGraph { tables: report.waits, rows }, report.owners)
+    }
+
+    /// Watches a wait of a local transaction. Completes if that is the victim of a deadlock, with the next in the
+    /// cycle.
+    pub(super) async fn watch_wait(&self, txn: Txn) -> Txn {
+        let first = self.table_locks.deadlock_timeout.max(PAUSE_MIN);
+        let (mut pause, mut suspected) = (first, None);
+        loop {
+            tokio::time::sleep(pause).await;
+            let known = Vec::from_iter(self.table_locks.state.lock().owners.keys().copied());
+            let (graph, owners) = Box::pin(self.wait_graph()).await;
+            self.table_locks.change(|state| {
+                // The messages that ended or withdrew these blocks were lost, or their gateway is gone.
+                for owner in known.into_iter().filter(|owner| gateway_of(*owner) != self.own()) {
+                    match (owners.get(&owner), state.owners.get_mut(&owner)) {
+                        (None, _) => drop(state.owners.remove(&owner)),
+                        (Some(new), Some(old)) if new.number > old.number && new.requested.is_empty() => {
+                            old.clone_from(new);
+                        }
+                        _ => {}
+                    }
+                }
+                if let Some(wait) = state.waits.get_mut(&txn) {
+                    wait.passes.extend(graph.passes(txn));
+                }
+            });
+            // The reports are not of one moment, so a cycle counts only if it is found twice.
+            match graph.deadlock(txn) {
+                Some(next) if suspected == Some(next) => return next,
+                found => suspected = found,
+            }
+            pause = if suspected.is_some() { first } else { (pause * 2).min(PAUSE_MAX).max(first) };
+        }
+    }
+
+    /// Each transaction that waits for a row or a table, with each that it waits for.
+    pub(crate) async fn all_waits(&self) -> Vec<(Txn, Txn)> {
+        let (WaitGraph { tables, mut rows }, _) = self.wait_graph().await;
+        rows.extend(tables.iter().flat_map(|(txn, wait)| wait.blockers.iter().map(|it| (*txn, it.txn))));
+        rows
+    }
+
+    /// The table locks for `pg_locks`.
+    pub(crate) async fn all_table_locks(&self) -> Vec<HeldTable> {
+        let (report, mut locks) = (self.survey(true).await, Vec::new());
+        let held = report.usages.iter().map(|(txn, usages)| (txn, usages, true));
+        for (txn, usages, is_granted) in held.chain(report.waits.iter().map(|(txn, wait)| (txn, &wait.usages, false))) {
+            // A later usage of the same table is the stronger one.
+            for (relation, usage) in BTreeMap::from_iter(usages.iter().copied()) {
+                let mode = if usage == Usage::Write { "RowExclusiveLock" } else { "RowShareLock" };
+                locks.push(HeldTable { transaction: *txn, relation, mode, is_granted });
+            }
+        }
+        for (txn, state) in &report.owners {
+            let is_waiting = report.waits.get(txn).is_some_and(|wait| wait.usages.is_empty());
+            for (blocks, is_granted) in [(&state.granted, true), (&state.requested, !is_waiting)] {
+                locks.extend(blocks.iter().map(|(relation, block)| {
+                    let mode = if *block == Block::All { "AccessExclusiveLock" } else { "ShareLock" };
+                    HeldTable { transaction: *txn, relation: *relation, mode, is_granted }
+                }));
+            }
+        }
+        let known = self.known();
+        locks.retain(|lock| known.catalog.relation_name(lock.relation).is_some());
+        locks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::database::table_locks::Blocker;
+
+    /// Transaction 1 is DDL that waits for 2, which waits for a row of 3, which waits for a table of 1.
+    fn cycle(is_queued: bool) -> WaitGraph {
+        let wait = |age, usages, txn, is_queued| Wait {
+            age,
+            usages,
+            blockers: vec![Blocker { txn, is_queued }],
+            passes: vec![],
+        };
+        let tables = [(1, wait(1, vec![], 2, false)), (3, wait(3, vec![(7, Usage::Write)], 1, is_queued))];
+        WaitGraph { tables: tables.into(), rows: vec![(2, 3)] }
+    }
+
+    #[test]
+    fn a_cycle_ends_by_passing_a_queued_block_or_else_by_failing_the_ddl() {
+        assert_eq!((cycle(true).passes(3), [1, 3].map(|txn| cycle(true).deadlock(txn))), (vec![1], [None, None]));
+        assert_eq!((cycle(false).passes(3), [1, 3].map(|txn| cycle(false).deadlock(txn))), (vec![], [Some(2), None]));
+    }
+}

@@ -1,0 +1,192 @@
+//! Validates the catalog rows that a transaction's statements were planned with (rule 14, catalog validation).
+//!
+//! A statement is planned with a cached catalog. The catalog row of each table that it uses is read at the
+//! transaction's snapshot in one participating set, compared with the cached row, and validated at commit like any
+//! other read. One set suffices, because DDL writes the row in all sets with one timestamp: at the snapshot either
+//! every copy shows the change or none does, and until the outcome is known the read keeps DDL from preparing. A
+//! statement therefore never mixes schemas, and concurrent DDL causes a conflict, never corruption.
+//!
+//! From feature level 4 on, a READ COMMITTED block accepts compatible DDL on a row once a
+//! statement has been checked against that row. It then validates the row's marker, which only other changes write.
+
+use bytes::Bytes;
+use quorate_sql::error::Error;
+use quorate_txn::coordinator::TxnError;
+use quorate_txn::protocol::SetId;
+
+use super::SessionTransaction;
+use crate::database::errors::moved;
+use crate::store::catalog::{CatalogSnapshot, MAP, marker_of, table_key};
+
+impl SessionTransaction {
+    /// The keys of the catalog rows that are still to be compared.
+    pub(super) fn pending_keys(&self) -> Vec<Bytes> {
+        self.pending_keys_and(&[])
+    }
+
+    /// [`Self::pending_keys`], followed by `others`.
+    pub(super) fn pending_keys_and(&self, others: &[Bytes]) -> Vec<Bytes> {
+        let mut keys = Vec::with_capacity(self.pending.len() + self.expected.len() + others.len());
+        keys.extend(self.pending.iter().map(|table| table_key(*table)));
+        keys.extend(self.expected.iter().map(|(key, _)| key.clone()));
+        keys.extend_from_slice(others);
+        keys
+    }
+
+    /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
+    pub(super) async fn compare(&mut self, set: SetId, rows: &[Option<Bytes>]) -> Result<(), Error> {
+        let changed = self.pending.iter().zip(rows).filter(|(id, row)| row.as_ref() != self.known.rows.get(*id));
+        let changed = Vec::from_iter(changed.map(|(id, _)| *id));
+        if !changed.is_empty() {
+            Box::pin(self.require_compatible(set, changed)).await?;
+        }
+        if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
+            return Err(Error::retry("a sequence was set by another session"));
+        }
+        self.expected.clear();
+        self.compared.append(&mut self.pending);
+        Ok(())
+    }
+
+    /// The error for a table whose row in `set` differs from the one that the plan used. Reloads the catalog, so that a
+    /// retry succeeds.
+    pub(super) async fn outdated(&self, set: SetId, table: u32) -> Error {
+        let name = self.known.catalog.relation_name(table).unwrap_or_default();
+        match self.database.refresh_catalog(set).await {
+            Err(error) => error,
+            Ok(newest) if newest.map.routing != self.known.map.routing || table == MAP => moved(),
+            Ok(_) if name.is_empty() => {
+                Error::retry("a schema on the search path was changed by a concurrent transaction")
+                    .with_hint("The transaction might succeed if retried.")
+            }
+            Ok(_) => Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
+                .with_detail("TT005: the statement was planned with the table's earlier definition.")
+                .with_hint("The transaction might succeed if retried."),
+        }
+    }
+
+    /// Reads keys of a set together with the catalog rows that are still to be compared.
+    pub(super) async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.read_from.get_or_insert(set);
+        // Keys in the write buffer need no request that the catalog rows could join.
+        if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
+            return self.get_relied_on(set, keys).await.map_err(self.fail());
+        }
+        let all = self.pending_keys_and(keys);
+        let mut rows = self.get_relied_on(set, &all).await.map_err(self.fail())?;
+        let compared = all.len() - keys.len();
+        self.compare(set, &rows[..compared]).await?;
+        rows.drain(..compared);
+        Ok(rows)
+    }
+
+    pub(super) fn uses(&mut self, id: u32) {
+        // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
+        let has_read_version = self.altered.is_some() && !self.ddl.merges;
+        if !has_read_version && !self.txn.is_past() && !self.compared.contains(id) {
+            self.pending.insert(id);
+        }
+        self.want(id);
+    }
+
+    pub(super) async fn compare_pending(&mut self) -> Result<(), Error> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        self.take_cut(false).await?;
+        // Uses a participating set, preferably one led here, which need not wait for a follower to catch up.
+        let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
+        let set = led.unwrap_or_else(|| self.reading_set());
+        if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
+            Box::pin(self.catch_up(&[set])).await?;
+        }
+        let (set, rows) = Box::pin(self.get_anywhere(set, &self.pending_keys())).await?;
+        self.compare(set, &rows).await
+    }
+
+    /// Reads catalog rows at `set`, and returns the set that responded. While no set participates, any other can
+    /// replace one that is down.
+    pub(super) async fn get_anywhere(
+        &mut self,
+        mut set: SetId,
+        keys: &[Bytes],
+    ) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
+        let mut others = self.instead_of(set);
+        let rows = loop {
+            match (self.txn.get_to_check(set, keys).await, others.pop()) {
+                (Err(TxnError::Unavailable { set: down }), Some(other)) => (self.found_down, set) = (Some(down), other),
+                (read, _) => break read.map_err(self.fail())?,
+            }
+        };
+        self.read_from.get_or_insert(set);
+        Ok((set, rows))
+    }
+
+    /// From now on, the commit accepts compatible DDL on the rows that statements have been checked against.
+    pub(super) fn validate_markers(&mut self) {
+        let is_possible = self.tables.is_enabled && self.is_read_committed();
+        if let Some(weak) = self.weak.as_mut().filter(|_| is_possible) {
+            weak.validates_markers = true;
+            self.txn.validate_markers(marker_of);
+        }
+    }
+
+    /// The running statement was planned with the newest catalog, and cannot be retried.
+    pub(super) fn accept_compatible_ddl(&mut self) {
+        self.validate_markers();
+        self.weak.iter_mut().for_each(|weak| weak.is_statement_checked = weak.validates_markers);
+    }
+
+    /// Before the commit. Each statement of a block was checked when it ended.
+    pub(super) fn end_last_statement(&mut self) {
+        self.weak.iter_mut().for_each(|weak| weak.is_statement_checked = weak.validates_markers);
+    }
+
+    /// Whether compatible DDL on a row is no conflict any more.
+    pub(super) fn accepts_changes(&self, id: u32) -> bool {
+        self.weak.as_ref().is_some_and(|weak| {
+            weak.validates_markers
+                && (weak.is_statement_checked || self.compared.contains(id) || weak.before.0.contains(id))
+        })
+    }
+
+    /// Whether the writes under the transaction's version of a row are valid under `newer`.
+    pub(super) fn is_compatible(&self, newer: &CatalogSnapshot, id: u32) -> bool {
+        newer.rows.get(&id) == self.known.rows.get(&id)
+            || (newer.map.routing == self.known.map.routing && !newer.catalog.affects_writers(&self.known.catalog, id))
+    }
+
+    /// Fails with 40001 unless the changes of these rows, which were found in `set`, are accepted and compatible.
+    pub(super) async fn require_compatible(&mut self, set: SetId, changed: Vec<u32>) -> Result<(), Error> {
+        let mut conflict = changed.iter().copied().find(|id| !self.accepts_changes(*id));
+        if conflict.is_none() {
+            let newest = self.newest_catalog().await?;
+            conflict = changed.into_iter().find(|id| !self.is_compatible(&newest, *id));
+        }
+        match conflict {
+            Some(id) => Err(self.outdated(set, id).await),
+            None => Ok(()),
+        }
+    }
+
+    /// Has a row that is not a table's checked by the end of the running statement, since the commit may accept
+    /// changes.
+    pub(super) fn check_with_statement(&mut self, id: u32) {
+        let has_table = self.statement_has_table;
+        let is_new = self.pending.contains(id) && !self.accepts_changes(id);
+        match self.weak.as_mut().filter(|weak| weak.validates_markers && is_new) {
+            Some(weak) if has_table => weak.read_view.uses(id),
+            Some(weak) => weak.has_unseen_rows = true,
+            None => {}
+        }
+    }
+
+    /// Checks the rows of a statement that has no table, with whose row they could be read.
+    pub(super) async fn check_unseen_rows(&mut self) -> Result<(), Error> {
+        let has_unseen = self.weak.as_mut().is_some_and(|weak| std::mem::take(&mut weak.has_unseen_rows));
+        if has_unseen && !self.database.has_fresh_catalog() {
+            Box::pin(self.renew_catalog()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,321 @@
+//! Decides which table locks a transaction takes, and keeps its catalog in step with the DDL that it has waited for.
+//!
+//! Below SERIALIZABLE, a transaction has a usage of every catalog row that its commit relies on. A statement takes
+//! those of its plan before it runs, and is planned again if DDL came first. A statement that finds further tables
+//! while it runs, such as those of foreign keys and triggers, is retried in that case.
+//!
+//! Serializable writers take no usages. DDL stops them by locking the table's catalog row, which refuses their commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_sql::catalog::{Catalog, Table};
+use quorate_sql::error::Error;
+use quorate_sql::key::storage_id;
+use quorate_sql::parse::TableLock;
+use quorate_sql::storage::Placement;
+
+use super::SessionTransaction;
+use super::id_set::IdSet;
+use super::isolation::changed_catalog;
+use crate::database::state::CATALOG_LEASE;
+use crate::database::table_locks::{Block, Blocks, TableHolder, Usage, WaitPolicy};
+use crate::store::catalog::{MAP, marker_key, table_key};
+
+/// How long a transaction that may hold locks waits for a locked catalog row. Its DDL may be waiting for those locks.
+const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The table locks of a transaction.
+pub(super) struct TableLockState {
+    /// All gateways know table locks and markers.
+    pub(super) is_enabled: bool,
+    /// See [`quorate_sql::storage::Transaction::yield_to_writers`].
+    pub(super) yields: bool,
+    /// The running statement is still being planned, so its catalog can be replaced.
+    is_planning: bool,
+    holder: Option<Box<TableHolder>>,
+    /// The usages to take before the next operation.
+    wanted: Vec<(u32, Usage)>,
+    /// The tables with only [`Usage::Definition`], by their storage ids.
+    unwritten: BTreeMap<u32, u32>,
+    /// When it took its first usage.
+    since: Option<Instant>,
+    /// The catalog rows that it has locked at the leaders.
+    pub(super) locked_rows: IdSet,
+    /// Those among them whose markers it has locked too.
+    pub(super) locked_markers: IdSet,
+}
+
+impl TableLockState {
+    pub(super) fn new(is_enabled: bool) -> TableLockState {
+        TableLockState {
+            is_enabled,
+            yields: false,
+            is_planning: false,
+            holder: None,
+            wanted: Vec::new(),
+            unwritten: BTreeMap::new(),
+            since: None,
+            locked_rows: IdSet::default(),
+            locked_markers: IdSet::default(),
+        }
+    }
+
+    pub(super) fn begin_statement(&mut self) {
+        (self.is_planning, self.yields) = (true, false);
+        self.wanted.clear();
+    }
+
+    pub(super) fn end_planning(&mut self) {
+        self.is_planning = false;
+    }
+
+    pub(super) fn is_planning(&self) -> bool {
+        self.is_planning
+    }
+
+    /// Whether no usage remains to be taken.
+    pub(super) fn is_complete(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
+    fn want(&mut self, id: u32, usage: Usage) {
+        if !self.holder.as_ref().is_some_and(|holder| holder.has(id, usage)) {
+            self.wanted.push((id, usage));
+        }
+    }
+
+    /// Called when the catalog is replaced. DDL that a usage waited for may have given its table new storage.
+    pub(super) fn follow_storage_ids(&mut self, catalog: &Catalog) {
+        let tables = self.unwritten.values().filter_map(|id| catalog.table_by_id(*id));
+        self.unwritten = tables.map(|table| (table.storage_id, table.id)).collect();
+    }
+
+    /// Notes a key that is about to be written or locked. Returns whether that needs a stronger usage.
+    pub(super) fn note_write(&mut self, key: &[u8]) -> bool {
+        let table = storage_id(key).and_then(|id| self.unwritten.get(&id).copied());
+        if let Some(table) = table.filter(|table| self.wanted.last() != Some(&(*table, Usage::Write))) {
+            self.want(table, Usage::Write);
+        }
+        table.is_some()
+    }
+
+    /// Ends the locks, and waits a moment until other gateways know.
+    pub(super) async fn release(self) {
+        if let Some(holder) = self.holder {
+            Box::pin((*holder).release()).await;
+        }
+    }
+}
+
+impl SessionTransaction {
+    /// Notes a catalog row that the commit will rely on.
+    pub(super) fn want(&mut self, id: u32) {
+        if self.tables.is_enabled && self.weak.is_some() && (id == MAP || self.known.rows.contains_key(&id)) {
+            self.tables.want(id, Usage::Definition);
+        }
+    }
+
+    fn holder(&mut self) -> &mut TableHolder {
+        let holder = || Box::new(TableHolder::new(self.database.clone(), self.txn.id(), self.age));
+        self.tables.holder.get_or_insert_with(holder)
+    }
+
+    /// Takes the wanted usages out of their list, the weaker one of each table first.
+    fn drain_wanted(&mut self) -> Vec<(u32, Usage)> {
+        let mut wanted = std::mem::take(&mut self.tables.wanted);
+        wanted.sort_unstable();
+        wanted.dedup();
+        wanted
+    }
+
+    fn note_granted(&mut self, usages: &[(u32, Usage)]) {
+        self.tables.since.get_or_insert_with(Instant::now);
+        for (table, usage) in
+            usages.iter().filter_map(|(id, usage)| Some((self.known.catalog.table_by_id(*id)?, usage)))
+        {
+            match usage {
+                Usage::Definition => self.tables.unwritten.insert(table.storage_id, table.id),
+                Usage::Write => self.tables.unwritten.remove(&table.storage_id),
+            };
+        }
+    }
+
+    /// Whether a READ COMMITTED transaction knows of a newer catalog than its own.
+    fn has_catalog_news(&self) -> bool {
+        let newest = || self.database.board.announced_catalog().max(self.database.known().version.version);
+        self.is_read_committed() && newest() > self.known.version.version
+    }
+
+    /// Whether compatible DDL may have given up telling this gateway.
+    fn has_lease_expired(&self) -> bool {
+        self.weak.as_ref().is_some_and(|weak| weak.validates_markers)
+            && self.tables.since.is_some_and(|since| since.elapsed() >= CATALOG_LEASE)
+            && !self.database.has_fresh_catalog()
+    }
+
+    fn may_be_outdated(&self) -> bool {
+        self.tables.is_enabled && (self.has_catalog_news() || (self.tables.is_planning && self.has_lease_expired()))
+    }
+
+    /// See [`quorate_sql::storage::Transaction::try_tables`].
+    pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
+        if self.altered.is_some() || self.database.held.any() {
+            return false;
+        }
+        if !self.tables.is_enabled || self.weak.is_none() {
+            return true;
+        }
+        tables.iter().filter(|_| writes).for_each(|table| self.want(table.id));
+        if self.tables.is_complete() {
+            return self.tables.holder.is_none() || !self.tables.is_planning || !self.may_be_outdated();
+        }
+        let wanted = self.drain_wanted();
+        let is_granted = self.holder().try_use(&wanted);
+        if is_granted {
+            self.note_granted(&wanted);
+        }
+        // Only after the grant: DDL announces its catalog before it releases its blocks.
+        let is_done = is_granted && !self.may_be_outdated();
+        if !is_done {
+            self.tables.wanted = wanted;
+        }
+        is_done
+    }
+
+    /// Takes the wanted usages. Returns whether the statement must be planned again with a newer catalog, and fails
+    /// with 40001 if it is too late for that.
+    pub(super) async fn take_usages(&mut self, timeout: Option<Duration>) -> Result<bool, Error> {
+        let wanted = self.drain_wanted();
+        let missing = Vec::from_iter(wanted.iter().copied().filter(|(id, usage)| !self.holder().has(*id, *usage)));
+        let must_wait = !missing.is_empty() && !self.holder().try_use(&missing);
+        if must_wait {
+            self.holder().await_use(&missing, timeout).await.map_err(self.fail())?;
+        }
+        self.note_granted(&missing);
+        if !must_wait && !self.may_be_outdated() {
+            return Ok(false);
+        }
+        let is_announced = self.database.board.announced_catalog() > self.database.known().version.version;
+        if (must_wait || is_announced || self.has_lease_expired())
+            && self.database.refresh_catalog(self.reading_set()).await.is_err()
+        {
+            self.newest_catalog().await?;
+        }
+        let newest = self.database.known();
+        if newest.version.version <= self.known.version.version {
+            return Ok(false);
+        }
+        if self.tables.is_planning && (self.is_read_committed() || self.is_untouched()) && self.adopt(newest.clone()) {
+            return Ok(true);
+        }
+        if wanted.iter().all(|(id, _)| self.is_compatible(&newest, *id)) { Ok(false) } else { Err(changed_catalog()) }
+    }
+
+    /// Before keys are locked for a change.
+    pub(super) async fn will_write(&mut self, keys: &[(Placement, Bytes)]) -> Result<(), Error> {
+        if self.tables.is_enabled && self.weak.is_some() {
+            self.relies_on_map().await?;
+            for (_, key) in keys {
+                self.tables.note_write(key);
+            }
+            self.relies_on_map().await?;
+        }
+        Ok(())
+    }
+
+    /// See [`quorate_sql::storage::Transaction::await_tables`].
+    pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+        let accepts_ddl = self.weak.as_ref().is_some_and(|weak| weak.validates_markers);
+        for table in tables {
+            let committed = &self.known.catalog;
+            let is_altered = self.altered.as_ref().is_some_and(|own| {
+                committed.table_by_id(table.id).is_some_and(|old| old.version != table.version)
+                    && (!accepts_ddl
+                        || self.tables.locked_rows.contains(table.id)
+                        || own.affects_writers(committed, table.id))
+            });
+            if is_altered {
+                self.stop_writers(table.id).await?;
+            }
+        }
+        tables.iter().filter(|_| writes).for_each(|table| self.want(table.id));
+        let has_usages = self.tables.holder.is_some() || !self.tables.is_complete();
+        if has_usages && self.weak.is_some() && self.take_usages(self.lock_timeout).await? {
+            return Ok(true);
+        }
+        let held = tables
+            .iter()
+            .flat_map(|table| table.with_related())
+            .find(|table| self.database.held.contains(*table) && !self.tables.locked_rows.contains(*table));
+        let Some(held) = held.filter(|_| writes && !accepts_ddl) else { return Ok(false) };
+        let waiting = self.database.await_table(held, self.reading_set());
+        if self.is_untouched() && self.tables.holder.is_none() {
+            return waiting.await.map(|()| true);
+        }
+        let has_ended = tokio::time::timeout(BLOCKED_TABLE_TIMEOUT, waiting).await.ok().transpose()?.is_some();
+        Ok(has_ended && self.is_untouched())
+    }
+
+    /// See [`quorate_sql::storage::Transaction::lock_table`].
+    pub(super) async fn lock_explicitly(&mut self, table: u32, mode: TableLock, wait: bool) -> Result<(), Error> {
+        if !self.tables.is_enabled || self.txn.is_past() || !self.known.rows.contains_key(&table) {
+            return Ok(());
+        }
+        let timeout = if wait { self.lock_timeout } else { Some(Duration::ZERO) };
+        self.tables.want(table, if mode == TableLock::RowExclusive { Usage::Write } else { Usage::Definition });
+        self.take_usages(timeout).await?;
+        if mode < TableLock::Share {
+            return Ok(());
+        }
+        let block = if mode == TableLock::AccessExclusive { Block::All } else { Block::Writes };
+        self.holder().block([(table, block)].into(), WaitPolicy { timeout, yields: false }).await.map_err(self.fail())
+    }
+
+    /// Waits for the users of these committed tables and sequences, and keeps new ones waiting.
+    pub(super) async fn block_users(&mut self, ids: impl IntoIterator<Item = u32>) -> Result<(), Error> {
+        let committed = ids.into_iter().filter(|id| self.known.rows.contains_key(id));
+        let blocks = Blocks::from_iter(committed.map(|id| (id, Block::All)));
+        if !self.tables.is_enabled || blocks.is_empty() {
+            return Ok(());
+        }
+        // A transaction without statements is the grid's own work, or ends an online change.
+        let policy = WaitPolicy { timeout: self.lock_timeout, yields: self.tables.yields || !self.has_level };
+        Box::pin(self.holder().block(blocks, policy)).await.map_err(self.fail())
+    }
+
+    /// See [`quorate_sql::storage::Transaction::hold_writers`].
+    pub(super) async fn stop_writers(&mut self, table: u32) -> Result<(), Error> {
+        self.block_users([table]).await?;
+        if self.lock_descriptions(vec![table], vec![table]).await? {
+            for set in self.complete() {
+                self.txn.catch_up(set).await.map_err(self.fail())?;
+            }
+            // Its rows are about to be read by the definition in the transaction's catalog.
+            self.uses(table);
+            self.compare_pending().await?;
+        }
+        Ok(())
+    }
+
+    /// Locks catalog rows and markers in every set, which blocks the commits that validate them. Returns whether any
+    /// committed row was newly locked.
+    pub(super) async fn lock_descriptions(&mut self, mut rows: Vec<u32>, mut markers: Vec<u32>) -> Result<bool, Error> {
+        let TableLockState { is_enabled, locked_rows, locked_markers, .. } = &self.tables;
+        rows.retain(|id| self.known.rows.contains_key(id) && !locked_rows.contains(*id));
+        markers.retain(|id| *is_enabled && self.known.rows.contains_key(id) && !locked_markers.contains(*id));
+        let keys = Vec::from_iter(rows.iter().copied().map(table_key).chain(markers.iter().copied().map(marker_key)));
+        for set in self.complete() {
+            self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
+        }
+        for id in &rows {
+            self.tables.locked_rows.insert(*id);
+        }
+        for id in markers {
+            self.tables.locked_markers.insert(id);
+        }
+        Ok(!rows.is_empty())
+    }
+}

@@ -1,0 +1,180 @@
+//! Ordered sequences: a value that is drawn after another was returned is greater, at whichever gateway.
+//!
+//! One gateway, the *server*, holds the counter's block and allots batches from it. Any gateway can become the server
+//! by taking a block, which raises the counter's serial. The gateway beside the counter's leader is asked, but only for
+//! speed. The order rests on a check by the client, which costs no further round trip:
+//!
+//! ```text
+//! client:  ┬ request a batch ──────────────────┬ the batch's serial is lower? → request again, above the stored one
+//!          └ read the counter's stored serial ─┘
+//! ```
+//!
+//! The read is linearizable, so it sees every takeover whose values were returned before the draw began.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::try_join;
+use serde::{Deserialize, Serialize};
+
+use super::counter::{self, BLOCK_MAX};
+use crate::catalog::Sequence;
+use crate::error::Error;
+use crate::storage::system_rows::{SystemRow, decode, encode};
+use crate::storage::{Block, Database, Placement};
+
+/// A statement that has used up a batch gets one that is this many times as large.
+const GROWTH: i64 = 4;
+/// An older batch is returned, so that a slow statement's values stay close to those of others.
+const BATCH_AGE_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    sequence: Sequence,
+    /// Values that the client returns.
+    unused: Option<Allotment>,
+    /// 0 asks only for the server's position.
+    count: i64,
+    /// A block with a lower serial is outdated.
+    serial_min: u64,
+}
+
+/// The values of a block from position `next` to before `end`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Allotment {
+    serial: u64,
+    first: i64,
+    increment: i64,
+    next: i64,
+    end: i64,
+}
+
+impl Allotment {
+    fn take(block: &mut Block, count: i64) -> Allotment {
+        let next = block.given;
+        block.given += count.min(block.size - next);
+        Allotment { serial: block.serial, first: block.first, increment: block.steps.increment, next, end: block.given }
+    }
+
+    fn value(&self, position: i64) -> i64 {
+        self.first.wrapping_add(position.wrapping_mul(self.increment))
+    }
+}
+
+/// The values that one statement has reserved. At least one of them is used.
+#[derive(Debug)]
+pub(super) struct Batch {
+    sequence: Sequence,
+    left: Allotment,
+    used: i64,
+    received: Instant,
+}
+
+impl Batch {
+    /// Reserves values and returns the first. `previous` is returned to the server; `count` applies if it has ended.
+    pub(super) async fn draw(
+        database: &dyn Database,
+        sequence: &Sequence,
+        previous: Option<Batch>,
+        count: i64,
+    ) -> Result<(i64, Batch), Error> {
+        let count = match previous.as_ref().filter(|batch| batch.used > 0) {
+            Some(batch) if batch.has_unused() => batch.used,
+            Some(batch) => batch.used.saturating_mul(GROWTH),
+            None => count,
+        };
+        let unused = previous.filter(Batch::has_unused).map(|batch| batch.left);
+        let request = Request { sequence: sequence.clone(), unused, count: count.clamp(1, BLOCK_MAX), serial_min: 0 };
+        let (mut allotted, (_, serial_min)) =
+            try_join(send(database, &request), counter::stored(database, sequence)).await?;
+        if allotted.is_some_and(|allotted| allotted.serial < serial_min) {
+            allotted = send(database, &Request { unused: None, serial_min, ..request }).await?;
+        }
+        let mut left = allotted.ok_or_else(|| Error::internal("the server of a sequence allotted no value"))?;
+        left.next += 1;
+        Ok((left.value(left.next - 1), Batch { sequence: sequence.clone(), left, used: 1, received: Instant::now() }))
+    }
+
+    /// The next value, unless a new batch is needed.
+    pub(super) fn next(&mut self, sequence: &Sequence) -> Option<i64> {
+        let is_current = self.used > 0 && self.sequence.steps == sequence.steps;
+        (is_current && self.has_unused() && self.received.elapsed() < BATCH_AGE_MAX).then(|| {
+            (self.left.next, self.used) = (self.left.next + 1, self.used + 1);
+            self.left.value(self.left.next - 1)
+        })
+    }
+
+    /// Its statement has ended or has called another, so it gives no more values.
+    pub(super) fn end(&mut self) {
+        self.used = 0;
+    }
+
+    fn has_unused(&self) -> bool {
+        self.left.next < self.left.end
+    }
+
+    /// Returns its remaining values. They become a gap if later ones have been allotted.
+    pub(super) async fn return_unused(self, database: &dyn Database) {
+        if self.has_unused() {
+            let request = Request { sequence: self.sequence, unused: Some(self.left), count: 0, serial_min: 0 };
+            drop(send(database, &request).await);
+        }
+    }
+}
+
+/// Whether a sequence is drawn from in this way.
+pub(super) fn applies_to(database: &dyn Database, sequence: &Sequence) -> bool {
+    sequence.steps.cache == 1 && !sequence.is_temporary() && database.has_ordered_sequences()
+}
+
+/// `last_value` and `is_called`.
+pub(super) async fn position(database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
+    let request = Request { sequence: sequence.clone(), unused: None, count: 0, serial_min: 0 };
+    let (block, (stored, serial)) = try_join(send(database, &request), counter::stored(database, sequence)).await?;
+    let current = block.filter(|block| block.serial >= serial);
+    Ok(current.map_or(stored, |block| (block.value((block.next - 1).max(0)), block.next > 0)))
+}
+
+/// If the preferred server fails for any reason, this gateway takes over, and reports its own error if it fails too.
+async fn send(database: &dyn Database, request: &Request) -> Result<Option<Allotment>, Error> {
+    if let Placement::Slot(slot) = SystemRow::counter(request.sequence.counter).placement
+        && let Some(response) = database.gateways().ask_sequence_server(slot, &encode(request)).await
+    {
+        return decode(&response);
+    }
+    allot(database, request).await
+}
+
+/// Serves another gateway's request about an ordered sequence. `None` after any error.
+pub async fn serve(database: &dyn Database, request: &[u8]) -> Option<Bytes> {
+    allot(database, &decode(request).ok()?).await.ok().map(|allotted| encode(&allotted))
+}
+
+async fn allot(database: &dyn Database, request: &Request) -> Result<Option<Allotment>, Error> {
+    let Request { sequence, unused, count, serial_min } = request;
+    let stock = database.sequence_blocks().of(sequence.counter);
+    if let (Some(unused), Some(block)) = (unused, stock.block().as_mut())
+        && (block.serial, block.first, block.given) == (unused.serial, unused.first, unused.end)
+    {
+        block.given = unused.next;
+    }
+    if *count == 0 {
+        return Ok(stock.block().as_mut().map(|block| Allotment::take(block, 0)));
+    }
+    let suffices = |block: &&mut Block| {
+        block.serial >= *serial_min && block.steps == sequence.steps && block.size - block.given >= *count
+    };
+    let from_stock = || stock.block().as_mut().filter(suffices).map(|block| Allotment::take(block, *count));
+    if let Some(allotted) = from_stock() {
+        return Ok(Some(allotted));
+    }
+    let _turn = stock.turn.lock().await;
+    if let Some(allotted) = from_stock() {
+        return Ok(Some(allotted));
+    }
+    let old = stock.block().take();
+    let mut new = Box::pin(counter::take_block(database, sequence, old, Some(*count))).await?;
+    let allotted = Allotment::take(&mut new, *count);
+    *stock.block() = Some(new);
+    Ok(Some(allotted))
+}
