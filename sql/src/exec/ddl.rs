@@ -244,6 +244,17 @@ impl Editor<'_> {
         Ok(snapshot)
     }
 
+    /// As [`Self::snapshot`], but also in a block that has changed neither rows nor this table so far.
+    async fn snapshot_of(&mut self, table: u32) -> Result<Option<Box<dyn Transaction>>, Error> {
+        if self.alone || self.transaction.has_written() {
+            return self.snapshot();
+        }
+        let mut snapshot = self.context.database.begin(&TransactionOptions::default())?;
+        snapshot.only_reads(ReadExtent::Block);
+        let committed = current_catalog(&mut *snapshot).await?;
+        Ok((committed.table_by_id(table) == self.context.catalog.table_by_id(table)).then_some(snapshot))
+    }
+
     fn notice(&mut self, code: &'static str, message: String) {
         self.notices.push(Notice { severity: "NOTICE", code, message: message.into(), hint: None });
     }

@@ -266,7 +266,7 @@ impl Editor<'_> {
         table.foreign_keys.iter_mut().for_each(|key| key.valid |= key.name == name);
         let constraint = table.find_constraint(name)?;
         // Writers keep it already, so what holds at any moment holds from then on.
-        if let Some(mut snapshot) = self.snapshot()? {
+        if let Some(mut snapshot) = self.snapshot_of(id).await? {
             current_catalog(&mut *snapshot).await?;
             let rows = TableRows::new(Access::whole_rows(Arc::new(table.clone())));
             let found = Box::pin(refuse_violations(&table, &constraint, rows, &self.context, &mut *snapshot)).await;
