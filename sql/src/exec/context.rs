@@ -609,7 +609,7 @@ impl StatementContext {
                 .map(|Build { table, index, process_id, rows_done, .. }| Progress {
                     table,
                     index,
-                    process_id,
+                    process_id: process_id.max(0),
                     rows_done,
                 })
                 .collect())

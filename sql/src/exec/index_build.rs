@@ -34,13 +34,16 @@ use crate::storage::{
     Database, Placement, ReadExtent, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
 };
 
+/// Stored from feature level 4 on.
+const ABANDONED: i32 = -1;
+
 /// How far the build of an index has come. Stored as long as it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Build {
     pub(crate) table: u32,
     /// The index's id, or the successor's storage id.
     pub(crate) index: u32,
-    /// Of the session that began it; 0 once a deputy has gone on.
+    /// Of the session that began it; 0 once a deputy has gone on, and [`ABANDONED`] if only the rollback remains.
     pub(crate) process_id: i32,
     pub(crate) rows_done: u64,
     /// Where the scan of the table goes on.
@@ -112,6 +115,19 @@ impl Build {
         }
         self.write(&mut *transaction).await?;
         transaction.commit().await.map(|()| true)
+    }
+
+    /// Leaves the rollback to a deputy. Unlike the rollback, this waits for no writer.
+    pub(crate) async fn abandon(&self, database: &dyn Database) -> Result<(), Error> {
+        let mut transaction = begin(database)?;
+        if SystemRow::build(self.index).read::<Build>(ReadMode::Snapshot, &mut *transaction).await?.is_some() {
+            Build { process_id: ABANDONED, ..self.clone() }.write(&mut *transaction).await?;
+        }
+        transaction.commit().await
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.process_id == ABANDONED
     }
 
     fn is_under_way(&self, table: &Table) -> bool {

@@ -197,11 +197,20 @@ impl Session {
 
     fn admit_database_statement(&self, statement: &DatabaseStatement) -> Result<Arc<dyn Databases>, Error> {
         let (tag, level) = (statement.tag(), self.database.feature_level());
-        if level < Feature::SqlDatabases.level() {
+        let options = match &statement.action {
+            DatabaseAction::Create(create) => Some(&create.options),
+            DatabaseAction::Alter(options) => Some(options),
+            DatabaseAction::Drop { .. } | DatabaseAction::Rename(_) => None,
+        };
+        // A manager of an earlier release would ignore the option, and apply a command that the others refuse.
+        let (feature, needed) = match options.and_then(|options| options.has_ordered_sequences) {
+            Some(_) => ("the option SEQUENCES", Feature::OrderedSequences.level()),
+            None => (tag, Feature::SqlDatabases.level()),
+        };
+        if level < needed {
             let message = format!(
-                "{tag} needs feature level {}, and this grid works at level {level} until its upgrade \
-                 is finalized",
-                Feature::SqlDatabases.level()
+                "{feature} needs feature level {needed}, and this grid works at level {level} until its upgrade \
+                 is finalized"
             );
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"));
         }

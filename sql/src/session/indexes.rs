@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bulk::{PassEnd, fill_pass};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_levels::Feature;
 
 use super::Session;
 use super::savepoints::ends_transaction;
@@ -35,6 +36,8 @@ const BUSY: u64 = 5;
 const FAILED_PASSES_MAX: usize = 3;
 /// Before a step that has lost a race is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
+/// How long a failed statement waits for open writers, before it leaves its rollback to a deputy.
+const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
     pub(super) fn own_context(&self) -> StatementContext {
@@ -56,6 +59,11 @@ impl Session {
     /// resumes the build.
     pub fn continue_build(&mut self, build: Build) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
+            if build.is_abandoned() {
+                let ended = self.commit_end(&build, false, None, None).await;
+                self.transaction_id.store(0, Ordering::Relaxed);
+                return ended.map(|_| true);
+            }
             // The rows of an unfinished first pass are read again.
             let rows_done = if build.from.is_some() { build.rows_done } else { 0 };
             match fill(
@@ -108,11 +116,12 @@ impl Session {
         &mut self,
         build: &Build,
         is_complete: bool,
+        lock_timeout: Option<Duration>,
         deadline: Option<&mut Deadline>,
     ) -> Result<bool, Error> {
         let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
         let mut transaction = self.database.begin(&options)?;
-        transaction.set_lock_timeout(self.settings.view().lock_timeout());
+        transaction.set_lock_timeout(lock_timeout);
         let is_there = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
             interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupted)??
@@ -128,10 +137,15 @@ impl Session {
     ) -> Result<(), Error> {
         // A request that has cancelled the backfill must not cancel its rollback.
         self.cancel.clear();
+        let has_table_locks = self.database.feature_level() >= Feature::TableLocks.level();
+        let lock_timeout = match filled {
+            Err(_) if has_table_locks => Some(ROLLBACK_WAIT),
+            _ => self.settings.view().lock_timeout(),
+        };
         let ended = match &filled {
             Err(error) if ends_transaction(error) => Err(error.clone()),
             _ => loop {
-                let ended = self.commit_end(build, filled.is_ok(), deadline.as_deref_mut()).await;
+                let ended = self.commit_end(build, filled.is_ok(), lock_timeout, deadline.as_deref_mut()).await;
                 self.transaction_id.store(0, Ordering::Relaxed);
                 if !ended.as_ref().is_err_and(may_be_repeated) {
                     break ended;
@@ -150,6 +164,13 @@ impl Session {
                  rolled it back.",
             )
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
+            Err(error)
+                if has_table_locks
+                    && [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED].contains(&error.code) =>
+            {
+                repeated(|| build.abandon(&*self.database)).await.map_err(left_running)?;
+                filled.and(Err(error))
+            }
             Err(error) => Err(left_running(error)),
         }
     }

@@ -174,6 +174,7 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
     for statement in include_str!("../../formats/format3.sql").split_terminator(";\n") {
         session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
     }
+    assert_eq!(session.refused("ALTER DATABASE demo SEQUENCES ordered").await, "0A000");
     drop(session);
     grid.session(2).batch("CALL shop.sell(3)").await.unwrap();
     use_level_2(&grid, 1, "mixed", backups).await;

@@ -1,11 +1,15 @@
 //! DDL, LOCK TABLE and foreign keys beside READ COMMITTED blocks: sessions wait as in PostgreSQL, and none has to
 //! retry.
 
+use std::time::Duration;
+
+use anyhow::ensure;
 use bytes::Bytes;
 use futures::SinkExt as _;
 use futures::future::join_all;
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Failure, Session};
+use quorate_tests::wait::eventually;
 
 use crate::levels::waits;
 
@@ -194,6 +198,32 @@ async fn online_changes_wait_for_a_writer_without_stalling_others() {
     drop(moving);
     must(&mut sessions[0], "COMMIT").await;
     assert_eq!(grid.session(3).number("SELECT count(*) FROM c WHERE p > 0").await.unwrap(), rows + 1);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_index_build_neither_waits_for_a_writer_nor_fails_it() {
+    const SLOW: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 2000);
+        CREATE FUNCTION slow(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+            AS 'BEGIN FOR i IN 1..n * 100000 LOOP END LOOP; RETURN n; END'";
+    let grid = start(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }, SLOW).await;
+    let becomes = async |query: &str, expected: i64| {
+        eventually(query, Duration::from_secs(60), || async {
+            ensure!(grid.session(1).number(query).await? == expected);
+            Ok(())
+        })
+        .await;
+    };
+    let (mut writer, (mut admin, process_id)) = (grid.session(1), connect(&grid, 1).await);
+    let (code, ()) = tokio::join!(admin.refused("CREATE INDEX by_slow ON t (slow(id))"), async {
+        becomes("SELECT count(*) FROM pg_stat_progress_create_index", 1).await;
+        must(&mut writer, "BEGIN; INSERT INTO t VALUES (0)").await;
+        must(&mut grid.session(1), &format!("SELECT pg_cancel_backend({process_id})")).await;
+    });
+    assert_eq!(code, "57014");
+    must(&mut writer, "COMMIT").await;
+    becomes("SELECT count(*) FROM pg_stat_progress_create_index", 0).await;
+    becomes("SELECT count(*) FROM pg_class WHERE relname = 'by_slow'", 0).await;
     grid.finish().await;
 }
 
