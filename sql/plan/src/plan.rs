@@ -33,7 +33,7 @@ use crate::value::{Row, Value};
 /// A statement ready to run.
 #[derive(Debug)]
 pub struct Plan {
-    /// What to do.
+    /// The statement itself.
     pub body: Body,
     /// EXPLAIN ANALYZE: the body runs, and the result is its plan with measurements.
     pub analyze: Option<Explanation>,
@@ -48,7 +48,7 @@ pub struct Plan {
     pub(crate) parameter_domains: ParameterDomains,
     /// The columns of its result; `None` if it has none.
     pub columns: Option<Arc<[Column]>>,
-    /// To be worked out before the body, in order.
+    /// The InitPlans, in the order of their slots.
     pub prerequisites: Vec<Prerequisite>,
     /// Its uncorrelated materialized CTEs. Each runs when a reference first needs its rows.
     pub ctes: Vec<Cte>,

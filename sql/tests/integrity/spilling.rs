@@ -148,7 +148,7 @@ fn windows_subqueries_and_recursion_spill() {
 fn not_in_stops_at_the_first_row_that_makes_it_unknown() {
     let session = &mut session_on(&scratch());
     // Comparing each row with every NULL would take 900 million steps.
-    let sql = "SET statement_timeout = '60s'; SELECT count(*) FROM generate_series(1, 30000) i
+    let sql = "SELECT count(*) FROM generate_series(1, 30000) i
         WHERE (i, i) NOT IN (SELECT NULL::int, nullif(j % 2, 0) FROM generate_series(1, 30000) j)";
     for kb in [0, 16] {
         assert_eq!(shown(session, kb, sql), ["[Int64(0)]"]);

@@ -84,11 +84,11 @@ pub struct Binder<'a> {
     /// The session, for literals whose meaning depends on it.
     pub context: &'a dyn EvalContext,
     pub(crate) positions: &'a Positions,
-    /// What the clauses AS OF SYSTEM TIME among those mean, in their order.
+    /// The snapshots of the AS OF SYSTEM TIME clauses, in their order.
     pub(crate) pasts: &'a [Arc<dyn Past>],
     /// Types of parameters as far as they are known.
     pub parameters: Vec<Option<Type>>,
-    /// What was found to be worked out first.
+    /// The InitPlans so far.
     pub prerequisites: Vec<BoundPrerequisite>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
@@ -538,7 +538,7 @@ impl<'a> Binder<'a> {
     /// Binds a condition.
     ///
     /// # Errors
-    /// What is wrong with the expression.
+    /// The errors of binding.
     pub fn bind_condition(&mut self, expr: &ast::Expr, scope: impl Into<NameScope>) -> Result<Expr, Error> {
         self.within(scope, |binder| {
             let typed = binder.expression(expr)?;

@@ -51,7 +51,7 @@ impl From<&Column> for RelationColumn {
     }
 }
 
-/// What FROM gives.
+/// An item of FROM.
 #[derive(Clone, Debug)]
 pub struct Relation {
     /// The name by which columns may be qualified.
@@ -178,7 +178,7 @@ pub struct Level {
     pub merged: Vec<Merged>,
     /// The aliases of joins, inner ones first.
     pub(crate) join_aliases: Vec<JoinAlias>,
-    /// What `*` stands for.
+    /// A column that `*` stands for.
     pub star: Vec<Star>,
     /// WINDOW.
     pub named_windows: Vec<ast::NamedWindowDefinition>,

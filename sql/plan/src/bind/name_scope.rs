@@ -39,7 +39,7 @@ pub enum Clause {
     Check,
     /// The key or the predicate of an index.
     Index,
-    /// What a column is worked out by: GENERATED, and USING of a change of its type.
+    /// The expression that computes a column: GENERATED, and USING of a change of its type.
     Generation,
     /// WHEN of a trigger.
     TriggerCondition,
@@ -57,7 +57,7 @@ pub enum Clause {
     Window,
 }
 
-/// What an expression may refer to at its own level.
+/// The names that an expression may refer to at its own level.
 #[derive(Clone, Debug)]
 pub struct NameScope {
     /// Where it is.

@@ -18,14 +18,14 @@ use crate::functions::{BinaryFn, BinaryOp, FunctionSig, UnaryFn, Volatility, log
 use crate::types::Type;
 use crate::value::{Array, Row, Value};
 
-/// What an expression is evaluated with, apart from the row.
+/// The inputs of an expression besides the row.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
     /// The session and the statement.
     pub context: &'a dyn EvalContext,
     /// Values of `$1`, `$2`, ...
     pub parameters: &'a [Value],
-    /// What was worked out before the first row.
+    /// The results of the InitPlans.
     pub slots: &'a [Slot],
     /// The values that the operators around a correlated plan pass to it.
     pub arguments: &'a [Slot],
@@ -48,7 +48,7 @@ fn check_before(operand: &Value) -> Result<(), Error> {
     }
 }
 
-/// What working out something before the first row has come to.
+/// The result of an InitPlan.
 #[derive(Clone, Debug)]
 pub enum Slot {
     /// A value.
@@ -99,7 +99,7 @@ pub enum Expr {
     Parameter(usize),
     /// A column of the row at hand.
     Column(usize),
-    /// Worked out before the first row.
+    /// The result of an InitPlan.
     Slot(usize),
     /// A value of an outer row, in a plan of the optimizer.
     Argument(usize),
@@ -170,7 +170,7 @@ pub enum Expr {
     },
     /// CASE operand WHEN value THEN: the operand is evaluated once.
     CaseOf {
-        /// What is compared.
+        /// The operand.
         operand: Box<Expr>,
         /// Comparison (operand cast included in it), value, result.
         branches: Vec<(Comparison, Expr)>,
@@ -190,7 +190,7 @@ pub enum Expr {
     },
     /// IN (list); NOT IN if `negated`.
     In {
-        /// What is looked for.
+        /// The value to find.
         operand: Box<Expr>,
         /// Among what.
         list: Vec<Comparison>,
@@ -256,7 +256,7 @@ impl Expr {
     /// Evaluates it for `row`.
     ///
     /// # Errors
-    /// What operators, functions and casts report.
+    /// The errors of operators, functions and casts.
     pub fn eval(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Value, Error> {
         self.value(scope, row).map(Cow::into_owned)
     }
@@ -312,7 +312,7 @@ impl Expr {
                 let left = left.value(scope, row)?;
                 check_before(&left)?;
                 if op.op == BinaryOp::Concat && matches!(op.result, Type::Array(_)) {
-                    // What NULL means there, these operators say themselves.
+                    // These operators are not strict.
                     return (op.eval)(scope.context, &left, &*right.value(scope, row)?).map(Cow::Owned);
                 }
                 if left.is_null() {

@@ -74,7 +74,7 @@ fn is_within((given, value): (BinaryOp, &Value), (wanted, limit): (BinaryOp, &Va
     }
 }
 
-/// What a condition says not to be NULL, and nothing else.
+/// The operand of a condition that only says that it is not NULL.
 fn not_null(condition: &Expr) -> Option<&Expr> {
     match condition {
         Expr::IsNull { operand, negated: true } => Some(operand),

@@ -182,7 +182,7 @@ impl Expr {
         found
     }
 
-    /// Whether it holds a subquery that is worked out row by row.
+    /// Whether it holds a correlated subquery.
     pub fn has_subquery(&self) -> bool {
         let mut found = false;
         self.walk(&mut |part| found |= matches!(part, Expr::Subquery(_)));

@@ -225,7 +225,7 @@ impl BoundQuery {
         BoundQuery { output, columns, hidden, distinct: false, order_by, ..self }
     }
 
-    /// A query that gives no rows, whatever its expressions are: they need not be worked out, nor be of a kind that can
+    /// A query that gives no rows, whatever its expressions are: they need not be evaluated, nor be of a kind that can
     /// be.
     pub(crate) fn without_rows(columns: Arc<[Column]>) -> BoundQuery {
         let output = columns.iter().map(|_| null()).collect();

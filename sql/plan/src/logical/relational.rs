@@ -32,7 +32,7 @@ pub enum Node {
     },
     /// Other columns.
     Project {
-        /// Worked out from these.
+        /// The input.
         input: Box<Node>,
         /// Each column with its type.
         output: Vec<(Expr, Type)>,
@@ -53,7 +53,7 @@ pub enum Node {
     Lateral {
         /// Each of its rows is the outer row of the right side.
         left: Box<Node>,
-        /// Worked out for each row of the left side.
+        /// Runs for each row of the left side.
         right: Box<Node>,
         /// Inner or left.
         kind: JoinKind,
@@ -178,7 +178,7 @@ pub enum SetKind {
 /// A subquery in an expression that refers to the row at hand.
 #[derive(Clone, Debug)]
 pub struct Subquery {
-    /// What is made of its rows.
+    /// The way its rows become a value.
     pub kind: SubqueryKind,
     /// The query.
     pub plan: Node,
@@ -186,7 +186,7 @@ pub struct Subquery {
     pub ty: Type,
 }
 
-/// What is made of a subquery's rows.
+/// The way a subquery's rows become a value.
 #[derive(Clone, Debug)]
 pub enum SubqueryKind {
     /// The one value of the one row; NULL without a row, 21000 with several.
@@ -202,7 +202,7 @@ pub enum SubqueryKind {
 /// One value of what IN looks for, and how it is compared with its column.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// What is looked for, of the operator's left type.
+    /// The value to find, of the operator's left type.
     pub operand: Expr,
     /// The equality; its right type is that of `cast`'s result, or of the column.
     pub equal: BinaryFn,
@@ -210,7 +210,7 @@ pub struct Member {
     pub cast: Option<Cast>,
 }
 
-/// What a window function works out.
+/// A window function.
 #[derive(Clone, Debug)]
 pub enum WindowFunction {
     /// An aggregate over the frame.
@@ -242,7 +242,7 @@ pub enum WindowFunction {
 /// The rows of a partition that count for one of them.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// What the bounds count.
+    /// The unit of the bounds.
     pub unit: FrameUnit,
     /// The first row.
     pub start: FrameBound,
@@ -252,7 +252,7 @@ pub struct Frame {
     pub exclusion: FrameExclusion,
 }
 
-/// What the bounds of a frame count.
+/// The unit of a frame's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameUnit {
     /// Rows.
@@ -417,7 +417,7 @@ impl Node {
 }
 
 impl SubqueryKind {
-    /// What IN looks for; nothing for the other kinds.
+    /// The operands of IN; nothing for the other kinds.
     pub fn members(&self) -> &[Member] {
         match self {
             SubqueryKind::In(members) => members,
@@ -425,7 +425,7 @@ impl SubqueryKind {
         }
     }
 
-    /// What IN looks for; nothing for the other kinds.
+    /// The operands of IN; nothing for the other kinds.
     pub fn members_mut(&mut self) -> &mut [Member] {
         match self {
             SubqueryKind::In(members) => members,
@@ -512,7 +512,7 @@ pub struct AggregateCall {
 /// A window function's call.
 #[derive(Clone, Debug)]
 pub struct WindowCall {
-    /// What is worked out.
+    /// The function.
     pub function: WindowFunction,
     /// Its arguments, converted.
     pub arguments: Vec<Expr>,

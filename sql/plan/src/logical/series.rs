@@ -19,7 +19,7 @@ pub struct SeriesPlan {
     pub start: Expr,
     /// No value lies beyond it.
     pub stop: Expr,
-    /// What is added each time; not zero.
+    /// The step; not zero.
     pub step: Expr,
     /// The addition.
     pub add: BinaryFn,
@@ -95,7 +95,7 @@ impl Series {
     /// Adds up to `most` further values, and says whether there may be more.
     ///
     /// # Errors
-    /// What the addition reports.
+    /// The errors of the addition.
     pub fn take(
         &mut self,
         plan: &SeriesPlan,

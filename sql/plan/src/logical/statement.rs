@@ -204,7 +204,7 @@ pub struct CopyInPlan {
     pub columns: Vec<usize>,
     /// Values of all columns that a line does not have; NULL for the others.
     pub defaults: Vec<Expr>,
-    /// How lines look.
+    /// The format of the lines.
     pub options: CopyOptions,
     /// WHERE, over a whole row.
     pub filter: Option<Expr>,

@@ -6,7 +6,7 @@ use crate::logical::conditions::{KeyValues, bound, equal_to, one_of};
 use crate::logical::expression::Expr;
 use crate::physical::access::{Path, RangePath};
 
-/// The way by the primary key to the rows for which all of `filter` holds; takes out of it what the way fulfils.
+/// The access path by the primary key. The conditions that it enforces are removed from `filter`.
 /// `columns` are those that the rows hold.
 pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Expr>) -> Path {
     let key = table.key_columns();

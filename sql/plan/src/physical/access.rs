@@ -22,11 +22,11 @@ pub struct Access {
     pub columns: Vec<usize>,
     /// The same as places in the stored row.
     pub ordinals: Vec<usize>,
-    /// The way.
+    /// The access path.
     pub path: Path,
     /// The row's key follows the columns, as `bytea`. It identifies rows of a table without a primary key.
     pub with_key: bool,
-    /// Rows are wanted in the order of the way's keys.
+    /// Rows are wanted in the order of the path's keys.
     pub ordered: bool,
     /// Descending.
     pub reverse: bool,
@@ -38,7 +38,7 @@ pub struct Access {
     pub past: Option<Arc<dyn Past>>,
 }
 
-/// The way to the rows.
+/// An access path.
 #[derive(Clone, Debug)]
 pub enum Path {
     /// By the values of all primary key columns.

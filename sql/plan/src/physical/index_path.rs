@@ -1,4 +1,4 @@
-//! The way to rows through an index: which conditions bound its entries, which order it gives, and how many it is expected to find.
+//! The access path through an index: the conditions that bound its entries, and the order that it gives.
 //!
 //! It finds all rows for which the conditions hold and perhaps more, so they stay in the filter.
 
@@ -76,7 +76,7 @@ impl Span {
     }
 }
 
-/// What `condition` says that `key` is equal to.
+/// The values that `condition` equates with `key`.
 fn value_in(condition: &Expr, key: &Expr, ty: &Type) -> Option<Option<KeyValues>> {
     let value = match condition {
         Expr::IsNull { operand, negated: false } if same(operand, key) => return Some(None),
@@ -270,7 +270,7 @@ impl IndexPath {
         backwards.map_or((0, false), |backwards| (ordered, backwards))
     }
 
-    /// What is to be read, in the order of the index.
+    /// The ranges to read, in the order of the index.
     pub fn spans(&self, table: &Table, scope: &Scope<'_>) -> Result<Vec<Span>, Error> {
         let index = &self.bound.index;
         let mut beginnings = vec![Row::new()];

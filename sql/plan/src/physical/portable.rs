@@ -1,4 +1,4 @@
-//! Expressions as data, and back: the form in which they travel in the program of a scan.
+//! The serialized form in which expressions are pushed down to replicas.
 //!
 //! Operators, functions, casts and aggregates travel by name and types, and are found again as the binder finds them. [`of`] makes sure that they are: what
 //! would come back as something else does not travel. What depends on nothing but constants, parameters and the session is worked out before;
@@ -72,10 +72,10 @@ pub(crate) struct Call {
     filter: Option<Form>,
 }
 
-/// Works out what is the same for all rows; `None` if that fails, and then the rows shall say so, if there are any.
+/// Evaluates an expression that is the same for all rows. `None` if that fails, which only a row may report.
 pub type Fixed<'f> = &'f mut dyn FnMut(&Expr) -> Option<Value>;
 
-/// What a program takes along of its session.
+/// The session's settings that a pushdown plan includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takes {
     Nothing,

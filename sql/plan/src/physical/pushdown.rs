@@ -16,10 +16,10 @@ use crate::types::Type;
 
 /// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
 const WORTH: usize = 16;
-/// What a column of varying length is guessed to take.
+/// The assumed width of a column of varying length.
 const VARYING: usize = 16;
 
-/// What is done at the replicas.
+/// The work that replicas do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pushdown {
     /// So many of the first conditions.

@@ -99,7 +99,7 @@ impl SelectPlan {
 pub struct LockedRows {
     /// The query.
     pub rows: SelectPlan,
-    /// What is locked for each of its rows.
+    /// The tables to lock for each of its rows.
     pub tables: Vec<LockedTable>,
     /// Each row is followed by the key of each table's row, as `bytea`.
     pub with_keys: bool,
@@ -110,7 +110,7 @@ pub struct LockedRows {
 pub struct LockedTable {
     /// Reads them by their keys.
     pub access: Access,
-    /// How they are locked.
+    /// The lock mode.
     pub lock: RowLock,
     /// The place of their first column. If the table's columns do not determine it, the row's key follows the last one.
     pub place: usize,
@@ -119,7 +119,7 @@ pub struct LockedTable {
 /// The physical plan of a query: a source, followed by fixed stages.
 #[derive(Clone, Debug)]
 pub struct SelectPlan {
-    /// Where rows come from.
+    /// The source of the rows.
     pub source: Source,
     /// WHERE, as far as the source does not see to it.
     pub filter: Option<Expr>,
@@ -133,7 +133,7 @@ pub struct SelectPlan {
     pub hidden: Vec<Type>,
     /// Equal rows are given once.
     pub distinct: bool,
-    /// What is left to sort; empty if the source gives the order.
+    /// The sort keys; empty if the source gives the order.
     pub order_by: Vec<SortKey>,
     /// LIMIT.
     pub limit: Option<Expr>,
@@ -142,7 +142,7 @@ pub struct SelectPlan {
     pub estimates: Estimates,
 }
 
-/// Where rows come from.
+/// The source of the rows.
 #[derive(Clone, Debug)]
 pub enum Source {
     /// One row without columns.
@@ -155,7 +155,7 @@ pub enum Source {
     Unnest(Box<Expr>, Type),
     /// A stored table.
     Table(Box<Access>),
-    /// Rows that were worked out before the first row, from the slot with this number.
+    /// The rows in the slot with this number.
     Kept(usize),
     /// A materialized CTE.
     Cte(CteScan),

@@ -23,7 +23,7 @@ pub type Prerequisite = InitPlan<SelectPlan, Body>;
 /// A planned [`TimedInitPlan`].
 pub type Calling = TimedInitPlan<SelectPlan, Body>;
 
-/// What a plan does.
+/// The physical plan of a statement.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "each plan lives in an Arc of its own, and most are queries")]
 pub enum Body {
@@ -184,7 +184,7 @@ pub struct RowCheck {
 pub struct InsertPlan {
     /// Into this table.
     pub target: Arc<Target>,
-    /// Where rows come from.
+    /// The source of the rows.
     pub source: InsertSource,
     /// Whether the source reads the table that gets its rows.
     pub reads_itself: bool,

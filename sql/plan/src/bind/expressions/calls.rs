@@ -472,13 +472,13 @@ impl Binder<'_> {
         Ok(Typed::new(Expr::NullIf(Box::new((operand.expr, comparison))), operand.ty))
     }
 
-    /// A new slot for what has to be worked out first.
+    /// A new slot for an InitPlan.
     fn slot(&mut self, prerequisite: BoundPrerequisite) -> Expr {
         self.prerequisites.push(prerequisite);
         Expr::Slot(self.prerequisites.len() - 1)
     }
 
-    /// Plans a subquery at a level of its own, from which names of the present level can be seen.
+    /// Binds a subquery at a level of its own, from which names of the present level can be seen.
     fn subquery(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         self.deeper(|binder| binder.nested(|binder| binder.query(query)))
     }

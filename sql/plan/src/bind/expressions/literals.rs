@@ -86,7 +86,7 @@ impl Binder<'_> {
     }
 }
 
-/// What is in a string constant, however it is quoted.
+/// The text of a string constant, however it is quoted.
 pub(crate) fn text_of(value: &ast::Value) -> Option<&str> {
     match value {
         ast::Value::SingleQuotedString(text)

@@ -316,7 +316,7 @@ impl Binder<'_> {
             return Ok((filtered(node, filter), vec![NO_COLUMN]));
         };
         let used = self.level.used.clone();
-        // What a condition is about; `None` if it has to be looked at above the joins.
+        // The relations that a condition uses; `None` if it has to be looked at above the joins.
         let about = |condition: &Expr| -> Option<Vec<usize>> {
             if condition.is_relational() || condition.is_volatile() {
                 return None;

@@ -110,7 +110,7 @@ impl Binder<'_> {
     }
 }
 
-/// What a bound moment means at `now`.
+/// The meaning of a bound moment at `now`.
 ///
 /// # Errors
 /// 22004 for NULL, 22007 for a text that is no moment, 22023 for one that has not come yet.

@@ -133,7 +133,7 @@ pub(crate) fn carrying_step(
 }
 
 impl Binder<'_> {
-    /// Plans `SELECT list FROM term rest`.
+    /// Binds `SELECT list FROM term rest`.
     fn over_term(&mut self, term: BoundQuery, columns: &[Column], list: &str, rest: &str) -> Result<BoundQuery, Error> {
         let planned = parse(&format!("SELECT {list} FROM {TERM} {rest}")).and_then(|parsed| {
             let Some(Statement::Query(query)) = parsed.first().map(|parsed| &*parsed.statement) else {

@@ -23,10 +23,10 @@ use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
 use crate::types::Type;
 
 impl Binder<'_> {
-    /// Plans a query at the present level.
+    /// Binds a query at the present level.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The errors of binding.
     pub fn query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         refuse_clauses(query)?;
         let visible = self.with.len();

@@ -36,7 +36,7 @@ use crate::parse::{Insert, TableName, fold, parse_expression};
 use crate::types::Type;
 use crate::virtual_tables::Resolved;
 
-/// What stands in FROM or USING beside the table that is changed, which comes first.
+/// The relations in FROM or USING beside the table that is changed, which comes first.
 struct Others {
     sources: Vec<BoundSource>,
     tree: Option<FromTree>,
@@ -46,7 +46,7 @@ impl Binder<'_> {
     /// Binds INSERT.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The errors of binding.
     pub fn insert(&mut self, Insert { syntax: insert, arbiter }: &Insert) -> Result<BoundInsert, Error> {
         let ast::TableObject::TableName(name) = &insert.table else {
             return Err(Error::unsupported("INSERT into anything but a table", ""));
@@ -117,7 +117,7 @@ impl Binder<'_> {
         Ok(BoundInsert { target, source, reads_itself, upsert, leaf_upserts, checks, returning })
     }
 
-    /// What INSERT puts into a column for which it has a `value`.
+    /// The expression that INSERT puts into a column for which it has a `value`.
     pub(crate) fn inserted(
         &mut self,
         value: Expr,
@@ -201,7 +201,7 @@ impl Binder<'_> {
             .collect()
     }
 
-    /// NULL for a stored generated column, which is worked out when the row is written.
+    /// NULL for a stored generated column, which is computed when the row is written.
     pub fn default_of(&mut self, table: &Table, column: usize) -> Result<Expr, Error> {
         if let Some(view) = self.written_view(table).filter(|_| table.columns[column].generated.is_none()) {
             // As in PostgreSQL, SET DEFAULT on a view does not fall back on the defaults of the relations below.
@@ -316,7 +316,7 @@ impl Binder<'_> {
     /// Binds UPDATE.
     ///
     /// # Errors
-    /// What is wrong with it; 0A000 for FROM.
+    /// The errors of binding.
     pub fn update(&mut self, update: &ast::Update) -> Result<BoundChange, Error> {
         let from = match &update.from {
             None => &[][..],
@@ -375,7 +375,7 @@ impl Binder<'_> {
     /// Binds DELETE.
     ///
     /// # Errors
-    /// What is wrong with it; 0A000 for USING.
+    /// The errors of binding.
     pub fn delete(&mut self, delete: &ast::Delete) -> Result<BoundChange, Error> {
         if !delete.tables.is_empty()
             || delete.limit.is_some()

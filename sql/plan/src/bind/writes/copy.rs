@@ -1,4 +1,4 @@
-//! Plans COPY, and checks the columns that its options and its WHERE clause name.
+//! Binds COPY, and checks the columns that its options and its WHERE clause name.
 
 use sqlparser::ast;
 

@@ -20,7 +20,7 @@ use crate::parse::{Statement, is_modifying, modifying_statement};
 type ReturnedColumns = Option<Arc<[Column]>>;
 
 impl Binder<'_> {
-    /// Plans INSERT, UPDATE, DELETE or MERGE; `None` for another statement.
+    /// Binds INSERT, UPDATE, DELETE or MERGE; `None` for another statement.
     pub(crate) fn row_change(&mut self, statement: &Statement) -> Result<Option<BoundStatement>, Error> {
         Ok(Some(match statement {
             Statement::Insert(insert) => {
@@ -34,13 +34,13 @@ impl Binder<'_> {
         }))
     }
 
-    /// Plans the outermost query of a statement, whose WITH clause may modify data.
+    /// Binds the outermost query of a statement, whose WITH clause may modify data.
     pub(crate) fn top_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         self.is_top_level = query.with.is_some();
         self.query(query)
     }
 
-    /// Plans the query of COPY or CREATE TABLE AS. If it modifies data, it is complete before its first row is used.
+    /// Binds the query of COPY or CREATE TABLE AS. If it modifies data, it is complete before its first row is used.
     pub(crate) fn utility_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         let (slot, columns) = if is_modifying(query) {
             self.is_top_level = query.with.is_some();
@@ -59,7 +59,7 @@ impl Binder<'_> {
         Ok(BoundQuery::of_slot(slot, columns))
     }
 
-    /// Plans a query that is a data-modifying statement. Returns its slot and the columns of its RETURNING.
+    /// Binds a query that is a data-modifying statement. Returns its slot and the columns of its RETURNING.
     pub(crate) fn modifying_part(
         &mut self,
         query: &ast::Query,
