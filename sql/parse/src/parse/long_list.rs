@@ -40,6 +40,7 @@ pub(super) fn tokens(text: &str, positions: &Positions, database: Option<&str>) 
     }
     let (mut tokens, mut done, mut location) = (Vec::new(), 0, START);
     for (range, kind) in chunks::find(text) {
+        quorate_budget::step_aside_if_long();
         let (before, chunk) = (&text[done..range.start], &text[range.clone()]);
         let ordinary = tokenize(before, location, positions)?;
         quorate_budget::admit(size_of_val(&ordinary[..]))?;
