@@ -44,7 +44,7 @@ pub(super) struct TableLockState {
     since: Option<Instant>,
     /// The catalog rows that it has locked at the leaders.
     pub(super) locked_rows: IdSet,
-    /// Those among them whose markers it has locked too.
+    /// The locked catalog rows whose markers it has locked too.
     pub(super) locked_markers: IdSet,
 }
 

@@ -75,10 +75,10 @@ pub struct BoundChange {
 /// The rows that UPDATE or DELETE changes.
 #[derive(Clone, Debug)]
 pub enum ChangedRows {
-    /// Those that pass these conditions over whole rows.
+    /// The rows that pass these conditions, which are over whole rows.
     Filtered(Vec<Expr>),
-    /// Those that a query finds. Its columns are the whole old row, for UPDATE the whole new one, the other columns of
-    /// RETURNING, and last the row's key if [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
+    /// The rows that a query finds. Its columns are the whole old row, for UPDATE the whole new one, the other columns
+    /// of RETURNING, and last the row's key if [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
     Found(Box<BoundQuery>),
 }
 

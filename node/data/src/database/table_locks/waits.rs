@@ -30,7 +30,7 @@ fn gateway_of(txn: Txn) -> u32 {
     TxnId(txn).gateway().instance()
 }
 
-/// Who waits for whom, in the whole database.
+/// The wait-for graph of the whole database.
 struct WaitGraph {
     tables: BTreeMap<Txn, Wait>,
     rows: Vec<(Txn, Txn)>,
