@@ -111,7 +111,9 @@ impl Coordination {
 
     async fn signal(&self, process_id: i32, signal: Signal, rights: &Rights) -> Result<bool, Error> {
         self.database.require("a signal to another session")?;
-        let ordinary = rights.inherited.iter().filter(|role| !rights.roles.all[*role].superuser);
+        let signals_all = rights.inherited.contains(crate::catalog::predefined_roles::SIGNAL_BACKEND);
+        let ordinary = rights.roles.all.iter().filter(|(_, role)| !role.superuser).map(|(name, _)| name);
+        let ordinary = ordinary.filter(|name| signals_all || rights.inherited.contains(*name));
         let question =
             Question::Signal(process_id, signal, (!rights.is_superuser).then(|| ordinary.cloned().collect()));
         let mut answers = self.ask_all(&question);

@@ -18,6 +18,7 @@ pub(crate) mod ddl;
 pub(crate) mod ddl_scope;
 pub(crate) mod deferred;
 pub(crate) mod evaluate;
+mod exclusion;
 mod frame;
 mod index_build;
 mod index_reader;

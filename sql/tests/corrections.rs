@@ -182,6 +182,7 @@ fn a_unique_index_that_cannot_be_rebuilt_stays_in_force() {
     client.run(&format!("{duplicate} on conflict ((at at time zone zone)) do nothing"));
     assert_eq!(client.run("select count(*) from t where at at time zone zone = '2012-06-01 08:00+00'"), "2");
     assert_eq!(client.refused("reindex index instants"), SqlState::UNIQUE_VIOLATION);
+    client.database.set_feature_level(4);
     client.run("delete from t where id = 2; reindex index instants");
     assert_eq!((client.entries(), client.outdated()), (vec![1], String::new()));
     assert_eq!(client.refused(duplicate), SqlState::UNIQUE_VIOLATION);
@@ -227,7 +228,6 @@ const CONDITIONS: &[(&str, bool)] = &[
     ("(id / 100.0) * (price / 100.0) > 0", true),
     ("at at time zone 'MSK' > '2012-01-01 00:00+00'", true),
     ("timezone('cet', at) > '2012-01-01 00:00+00'", true),
-    ("at at time zone zone > '2012-01-01 00:00+00'", true),
     ("zone ~ '^\\w+$'", true),
     ("zone ~* 'k'", true),
     ("'UTC' ~ zone", true),
@@ -293,6 +293,31 @@ fn affected_operations_are_not_pushed_down_to_older_binaries() {
                 assert_eq!(plan.contains("(at the replicas)"), level >= first_level, "{query}: {plan}");
             }
         }
+    }
+}
+
+/// Conditions that the time zone rules of level 4 change for [`WINTER_IN_VANCOUVER`].
+const ZONE_CONDITIONS: [&str; 2] =
+    ["at at time zone 'America/Vancouver' > '2026-12-15 16:30+00'", "at at time zone zone > '2026-12-15 16:30+00'"];
+const WINTER_IN_VANCOUVER: &str = "insert into t (id, at, zone) values (1, '2026-12-15 09:00', 'America/Vancouver')";
+
+#[test]
+fn an_index_keeps_its_time_zone_rules_until_it_is_rebuilt() {
+    for condition in ZONE_CONDITIONS {
+        let mut client = Client::at_level(3);
+        client.run(&format!("create table t ({COLUMNS}); create index late on t (id) where {condition}"));
+        client.run(WINTER_IN_VANCOUVER);
+        assert_eq!((client.entries().iter().sum::<u64>(), client.outdated()), (1, "late".to_owned()), "{condition}");
+        let query = format!("select count(*) from t where {condition}");
+        assert_eq!(client.run(&query), "0");
+        assert!(!client.run(&format!("explain {query}")).contains("Filter (at the replicas)"), "{condition}");
+        client.run("delete from t");
+        assert_eq!(client.entries().iter().sum::<u64>(), 0);
+        client.run(WINTER_IN_VANCOUVER);
+        client.database.set_feature_level(4);
+        let build = client.begin_rebuild("late").unwrap();
+        client.finish(build).unwrap();
+        assert_eq!((client.entries().iter().sum::<u64>(), client.outdated()), (0, String::new()), "{condition}");
     }
 }
 

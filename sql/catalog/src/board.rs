@@ -13,7 +13,7 @@ use futures::task::AtomicWaker;
 use serde::{Deserialize, Serialize};
 
 use crate::cancel::CancelHandle;
-use crate::statistics::{Activity, Shown, StatementUse, Statements, TableUse};
+use crate::statistics::{Activity, DatabaseUse, Shown, StatementUse, Statements, TableUse};
 use crate::table_statistics::StatisticsCache;
 
 /// An advisory lock in one of its two modes.
@@ -101,6 +101,8 @@ pub enum Question {
     ResetStatements,
     /// Those of tables.
     Tables,
+    /// The counters of the database. Release 0.3 does not answer it.
+    DatabaseUse,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -112,6 +114,7 @@ pub enum Answer {
     Activity(Vec<Shown>),
     Statements(Vec<StatementUse>),
     Tables(BTreeMap<u32, TableUse>),
+    DatabaseUse(DatabaseUse),
 }
 
 /// What a session holds and wants.
@@ -144,8 +147,13 @@ pub struct KnownDefaults {
     pub changes: u64,
 }
 
-/// What sessions that are over did with tables.
-type PastUse = Mutex<BTreeMap<u32, TableUse>>;
+/// The counters of several sessions, added up.
+#[derive(Clone, Default)]
+struct Totals {
+    tables: BTreeMap<u32, TableUse>,
+    database: DatabaseUse,
+}
+
 type Members = Mutex<HashMap<Token, Weak<Member>>>;
 
 /// See the module's text.
@@ -158,7 +166,8 @@ pub struct Board {
     /// The highest version of the catalog that was announced and not looked for yet.
     announced: AtomicU64,
     pub statements: Statements,
-    tables: Arc<PastUse>,
+    /// The counters of the sessions that have ended.
+    ended: Arc<Mutex<Totals>>,
 }
 
 /// What a session shares with the board.
@@ -168,7 +177,8 @@ pub struct Member {
     pub process_id: i32,
     pub user: Arc<str>,
     activity: Mutex<Activity>,
-    tables: Arc<PastUse>,
+    /// The counters of the sessions that have ended.
+    ended: Arc<Mutex<Totals>>,
     pub cancel: CancelHandle,
     pub transaction: Arc<AtomicU64>,
     pub terminate: OnceLock<Box<dyn Fn(Termination) + Send + Sync>>,
@@ -201,8 +211,13 @@ impl Member {
         locked(&self.activity)
     }
 
-    fn add_use_to(&self, sums: &mut BTreeMap<u32, TableUse>) {
-        self.activity().tables.iter().for_each(|(table, used)| *sums.entry(*table).or_default() += *used);
+    fn add_use_to(&self, totals: &mut Totals) {
+        let activity = self.activity();
+        activity.tables.iter().for_each(|(table, used)| *totals.tables.entry(*table).or_default() += *used);
+        // Without a process id it is the instance's own.
+        if self.process_id > 0 {
+            totals.database += activity.database;
+        }
     }
 
     pub fn drop_claim(&self, lock: AdvisoryLock) {
@@ -238,7 +253,7 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         locked(&self.members).remove(&self.token);
-        self.add_use_to(&mut locked(&self.tables));
+        self.add_use_to(&mut locked(&self.ended));
     }
 }
 
@@ -250,7 +265,7 @@ impl Board {
             process_id,
             user: user.into(),
             activity: Mutex::new(Activity::new()),
-            tables: self.tables.clone(),
+            ended: self.ended.clone(),
             cancel: CancelHandle::default(),
             transaction: Arc::default(),
             terminate: OnceLock::new(),
@@ -285,6 +300,13 @@ impl Board {
     /// Taken out before they are looked at: the last reference to one may be dropped here, and that needs the mutex.
     fn members(&self) -> Vec<Arc<Member>> {
         locked(&self.members).values().filter_map(Weak::upgrade).collect()
+    }
+
+    fn totals(&self) -> Totals {
+        let members = self.members();
+        let mut totals = locked(&self.ended).clone();
+        members.iter().for_each(|member| member.add_use_to(&mut totals));
+        totals
     }
 
     fn member(&self, token: Token) -> Option<Arc<Member>> {
@@ -345,12 +367,8 @@ impl Board {
                 self.statements.reset();
                 Answer::Yes
             }
-            Question::Tables => {
-                let members = self.members();
-                let mut sums = locked(&self.tables).clone();
-                members.iter().for_each(|member| member.add_use_to(&mut sums));
-                Answer::Tables(sums)
-            }
+            Question::Tables => Answer::Tables(self.totals().tables),
+            Question::DatabaseUse => Answer::DatabaseUse(self.totals().database),
             Question::DefaultsChanged => {
                 let mut defaults = self.defaults();
                 (defaults.read_at, defaults.changes) = (None, defaults.changes + 1);

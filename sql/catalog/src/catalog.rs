@@ -23,6 +23,7 @@ mod outdated;
 mod partition;
 mod pinned;
 mod policy;
+pub mod predefined_roles;
 mod roles;
 mod routine;
 mod schema;
@@ -48,7 +49,9 @@ pub use dependency::{Dependency, DependencyKind};
 pub use description::{Description, NameRow, TableStatistics};
 pub use edit::{ExpressionKind, admit_key};
 pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL};
-pub use index::{Index, IndexKey, OperatorClass, Role, Statistics, TermKind, entry_value, split_entry_value};
+pub use index::{
+    ExclusionOperator, Index, IndexKey, OperatorClass, Role, Statistics, TermKind, entry_value, split_entry_value,
+};
 pub use keys::show_values;
 pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};

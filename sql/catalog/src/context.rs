@@ -70,6 +70,8 @@ pub struct Endpoints {
     pub client: SocketAddr,
     /// The address at which the gateway accepted it.
     pub server: SocketAddr,
+    /// When the gateway started, as a `timestamptz`.
+    pub server_started: i64,
 }
 
 /// What evaluation may ask of the session. Times are microseconds since 2000-01-01 UTC, as in `Value::TimestampTz`.
@@ -151,6 +153,17 @@ pub trait EvalContext: Send + Sync {
     /// As [`EvalContext::rights`].
     fn has_system_row(&self, _catalog: &str, _oid: u32) -> Result<bool, Error> {
         Ok(false)
+    }
+    /// All rows of the system catalog of this name.
+    ///
+    /// # Errors
+    /// As [`EvalContext::rights`].
+    fn system_rows(&self, _catalog: &str) -> Result<Vec<crate::value::Row>, Error> {
+        Ok(Vec::new())
+    }
+    /// The text of the statement that the client sent.
+    fn current_query(&self) -> Option<String> {
+        None
     }
     /// `pg_trigger_depth()`.
     fn trigger_depth(&self) -> u32 {

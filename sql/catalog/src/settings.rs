@@ -6,6 +6,7 @@
 
 mod described;
 mod known;
+mod server;
 mod shared;
 mod units;
 
@@ -119,7 +120,7 @@ impl View {
 
     /// Name, value and description of all settings, for SHOW ALL and `pg_settings`.
     pub fn all(&self) -> Vec<(String, String, String)> {
-        let known = KNOWN.iter().map(|known| {
+        let known = known::all().map(|known| {
             (known.name.to_owned(), self.get(known.name).unwrap_or_default(), known.description.to_owned())
         });
         let own = self.0.texts.iter().filter(|(name, _)| name.contains('.') && find(name).is_none());
@@ -313,12 +314,20 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Gives a read-only setting the value of the session's database.
+    /// Gives a read-only setting the value of the session's database or instance.
     pub fn preset(&mut self, name: &str, value: &str) {
+        // Copies that are shared stay so, because a session holds them for its whole life.
+        let mut last: Option<(*const Values, Arc<Values>)> = None;
         for values in [&mut self.initial, &mut self.committed, &mut self.pending, &mut self.current] {
-            let values = Arc::make_mut(values);
-            values.texts.insert(name.to_owned(), value.to_owned());
-            values.derive_role_and_path();
+            let old = Arc::as_ptr(values);
+            if let Some((_, changed)) = last.as_ref().filter(|(source, _)| *source == old) {
+                *values = changed.clone();
+                continue;
+            }
+            let own = Arc::make_mut(values);
+            own.texts.insert(name.to_owned(), value.to_owned());
+            own.derive_role_and_path();
+            last = Some((old, values.clone()));
         }
     }
 
@@ -509,7 +518,20 @@ impl Settings {
         } else {
             self.pending = self.committed.clone();
         }
+        if !Arc::ptr_eq(&self.current, &self.pending) {
+            self.keep_custom_names();
+        }
         self.current = self.pending.clone();
+    }
+
+    /// As in PostgreSQL, an application's own setting stays defined, with an empty value, after its value has ended.
+    fn keep_custom_names(&mut self) {
+        for name in self.current.texts.keys().filter(|name| name.contains('.')) {
+            if !self.pending.texts.contains_key(name) && find(name).is_none() {
+                Arc::make_mut(&mut self.pending).texts.insert(name.clone(), String::new());
+                self.committed = self.pending.clone();
+            }
+        }
     }
 
     fn reported(&self) -> impl Iterator<Item = (&'static str, String)> + '_ {

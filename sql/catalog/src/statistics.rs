@@ -52,7 +52,9 @@ struct Current {
 pub struct Activity {
     pub client: Option<SocketAddr>,
     pub application_name: String,
+    /// By the ids of tables, and of indexes, of which only scans are counted.
     pub tables: BTreeMap<u32, TableUse>,
+    pub database: DatabaseUse,
     account: Charge,
     began: Instant,
     state: (State, Instant),
@@ -99,6 +101,7 @@ impl Activity {
             client: None,
             application_name: String::new(),
             tables: BTreeMap::new(),
+            database: DatabaseUse { sessions: 1, ..DatabaseUse::default() },
             account: Charge::current(),
             began: now,
             state: (State::Idle, now),
@@ -122,6 +125,8 @@ impl Activity {
         let duration = now - statement.began;
         self.state.1 = now;
         sums.add(duration, rows, usage, statement.is_resumed);
+        self.database.spilled += usage.spilled;
+        self.database.active += duration;
         (duration >= slow).then(|| SlowStatement { text: sums.text.clone(), duration, rows: rows.unwrap_or(0), usage })
     }
 
@@ -146,16 +151,43 @@ impl Activity {
             transaction_began: self.transaction_began.map(moment),
             statement_began: self.statement.as_ref().map(|statement| moment(statement.began)),
             state: (self.state.0, moment(self.state.1)),
-            text: self.statement.as_ref().map_or("", |statement| statement.source.text()).to_owned(),
+            text: self.text().unwrap_or_default().to_owned(),
             memory: usage.memory,
             spilled: usage.spilled,
             processor: usage.processor,
         }
     }
 
+    /// The statement that is running or ran last.
+    pub fn text(&self) -> Option<&str> {
+        self.statement.as_ref().map(|statement| statement.source.text())
+    }
+
     /// The statement that is running or ran last, without its constants.
     pub fn normalised(&self) -> String {
         self.statement.as_ref().map(|statement| statement.source.normalised()).unwrap_or_default()
+    }
+}
+
+/// The counters of `pg_stat_database`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct DatabaseUse {
+    pub sessions: u64,
+    pub commits: u64,
+    pub rollbacks: u64,
+    /// Bytes written to temporary files.
+    pub spilled: u64,
+    /// The time of all statements.
+    pub active: Duration,
+}
+
+impl std::ops::AddAssign for DatabaseUse {
+    fn add_assign(&mut self, more: DatabaseUse) {
+        self.sessions += more.sessions;
+        self.commits += more.commits;
+        self.rollbacks += more.rollbacks;
+        self.spilled += more.spilled;
+        self.active += more.active;
     }
 }
 

@@ -167,6 +167,8 @@ pub struct Gateway {
     timer: Arc<dyn Timer>,
     failures: Failures,
     metrics: Arc<Metrics>,
+    /// As a `timestamptz`.
+    started: i64,
 }
 
 impl Gateway {
@@ -174,7 +176,8 @@ impl Gateway {
     pub fn new(config: Config, databases: Arc<dyn Databases>, scratch: Arc<Scratch>) -> Gateway {
         let (registry, failures) = Default::default();
         let metrics = Arc::new(Metrics::new(config.slow_statement));
-        Gateway { config, databases, scratch, registry, timer: Arc::new(TokioTimer), failures, metrics }
+        let started = quorate_sql::value::timestamp_from_system(std::time::SystemTime::now());
+        Gateway { config, databases, scratch, registry, timer: Arc::new(TokioTimer), failures, metrics, started }
     }
 
     /// What it has counted.
@@ -337,7 +340,8 @@ impl Gateway {
             _ => return,
         };
         let (socket, encryption) = client.stream.into_parts();
-        let endpoints = socket.local_addr().ok().map(|server| Endpoints { client: address, server });
+        let endpoints =
+            socket.local_addr().ok().map(|server| Endpoints { client: address, server, server_started: self.started });
         let socket = Arc::new(socket);
         let applicant = Applicant {
             gateway: (self.databases.gateway_number() % 2048) as u16,
@@ -357,8 +361,10 @@ impl Gateway {
             Err(error) => Err(error.clone()),
         };
         match session {
-            Ok((session, greeting)) => {
+            Ok((mut session, greeting)) => {
                 io.output.extend_from_slice(&greeting);
+                let port = endpoints.map_or(0, |endpoints| endpoints.server.port());
+                session.describe_instance(self.config.max_connections, port, self.config.credentials.is_some());
                 session.introduce(endpoints);
                 Conversation::new(io, session, member, self.metrics.clone(), pace).run(FAREWELL_TIMEOUT).await;
             }

@@ -254,6 +254,7 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
         }
     }
     dialect::unreserve_names(&mut tokens);
+    dialect::repair_operators(&mut tokens);
     refuse_misread(text, &tokens)?;
     if is_long {
         tokens.shrink_to_fit();
@@ -301,6 +302,7 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     dialect::unreserve_names(&mut tokens);
+    dialect::repair_operators(&mut tokens);
     depth::refuse_deep_trees(&tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let expression = parser.parse_expr().map_err(failed)?;

@@ -12,6 +12,7 @@ mod grouping;
 mod kernel;
 mod key_filter;
 mod run;
+mod top_n;
 mod wire;
 
 use bytes::Bytes;
@@ -24,11 +25,12 @@ pub use wire::{decode_error, encode_error};
 use crate::databases::Ctype;
 use crate::error::Error;
 use crate::logical::expression::Expr;
+use crate::logical::query::SortKey;
 use crate::logical::relational::AggregateCall;
 use crate::physical::portable::{self, Call, Fixed, Form, Takes};
 use crate::row::RowCodec;
 use crate::types::Type;
-use crate::value::{Row, TimeZone, Value};
+use crate::value::{NamedZone, Row, TimeZone, Value};
 use wire::{Raw, damaged, put, take};
 
 /// Larger programs are not sent: they go with every page.
@@ -64,7 +66,7 @@ impl Zone {
     fn time_zone(self) -> Result<TimeZone, Error> {
         match self.offset {
             Some(offset) => Ok(TimeZone::Fixed { offset, name: self.name }),
-            None => self.name.parse().map(TimeZone::Named).map_err(damaged),
+            None => NamedZone::find(&self.name).map(TimeZone::Named).ok_or_else(|| damaged("unknown time zone")),
         }
     }
 }
@@ -76,6 +78,8 @@ enum Output {
     Rows { places: Vec<usize>, keyed: bool },
     /// Groups: their keys, and the states of their aggregates.
     Groups { keys: Vec<Form>, calls: Vec<Call> },
+    /// As `Rows` without keys, but only the first ones by keys with DESC and NULLS FIRST. From feature level 4 on.
+    TopN { places: Vec<usize>, keys: Vec<(Form, bool, bool)>, count: usize },
 }
 
 /// What a program is made of.
@@ -97,6 +101,7 @@ pub struct Parts<'a> {
 pub enum Wanted<'a> {
     Rows { places: &'a [usize], keyed: bool },
     Groups { keys: &'a [Expr], calls: &'a [AggregateCall] },
+    TopN { places: &'a [usize], output: &'a [Expr], order: &'a [SortKey], count: usize },
 }
 
 /// The program as bytes; `None` if it cannot travel.
@@ -109,6 +114,12 @@ pub fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
     let filter = if filter.len() > 1 { Some(Form::And(filter)) } else { filter.pop() };
     let output = match parts.output {
         Wanted::Rows { places, keyed } => Output::Rows { places: places.to_vec(), keyed },
+        Wanted::TopN { places, output, order, count } => {
+            let key = |key: &SortKey| {
+                Some((portable::of(&output[key.place], takes, fixed)?, key.descending, key.nulls_first))
+            };
+            Output::TopN { places: places.to_vec(), keys: order.iter().map(key).collect::<Option<_>>()?, count }
+        }
         Wanted::Groups { keys, calls } => {
             let mut forms = Vec::with_capacity(keys.len());
             for key in keys {

@@ -11,6 +11,7 @@ mod activity;
 mod casts;
 mod collations;
 mod constraints;
+mod database_statistics;
 mod dependencies;
 mod empty;
 mod extension_members;
@@ -32,6 +33,7 @@ mod sequences;
 mod server;
 mod statistics;
 mod text_search;
+mod time_zones;
 mod triggers;
 mod types;
 mod user_types;
@@ -53,7 +55,7 @@ use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
 use crate::settings::View;
-use crate::statistics::{Shown, StatementUse, TableUse};
+use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 use crate::storage::Epoch;
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -125,8 +127,6 @@ pub struct Sources<'a> {
     pub settings: &'a View,
     /// The database's name.
     pub database: &'a str,
-    /// Numbers and names of the host's databases; none if this is the only one.
-    pub databases: &'a [(u32, String)],
     /// The roles, and the session's.
     pub rights: &'a Rights,
     /// Prints expressions, and reads sequences.
@@ -145,6 +145,8 @@ pub trait Gateways {
     fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
     fn locks(&self) -> Result<Vec<Lock>, Error>;
     fn statements(&self) -> Result<Vec<StatementUse>, Error>;
+    fn database_use(&self) -> Result<DatabaseUse, Error>;
+    /// By the ids of tables and indexes.
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
 }
 
@@ -164,7 +166,10 @@ impl Sources<'_> {
 
     /// See [`Acl::items`]; NULL if nothing was granted.
     fn acl_items(&self, acl: Option<&Acl>, of: Result<ObjectKind, usize>) -> Value {
-        let items = acl.map(|acl| acl.items(self.owner(Some(acl)).1, of)).filter(|items| !items.is_empty());
+        // NULL stands for the owner's privileges, so an owner without any needs an empty array.
+        let is_explicit = of.is_ok() && acl.is_some_and(|acl| !acl.withheld.is_empty());
+        let items =
+            acl.map(|acl| acl.items(self.owner(Some(acl)).1, of)).filter(|items| is_explicit || !items.is_empty());
         items.map_or(Value::Null, |items| array(Type::Text, items.into_iter().map(Value::from)))
     }
 
@@ -253,6 +258,8 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         server::TABLES,
         activity::TABLES,
         statistics::TABLES,
+        database_statistics::TABLES,
+        time_zones::TABLES,
         roles::TABLES,
         information_schema::TABLES,
     ];
@@ -381,6 +388,7 @@ mod tests {
             | (Value::Float4(_), Type::Float4)
             | (Value::Float8(_), Type::Float8)
             | (Value::Oid(_), Type::Oid)
+            | (Value::Interval(_), Type::Interval(_))
             | (Value::TimestampTz(_), Type::TimestampTz(_))
             | (Value::Text(_), Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar) => true,
             _ => false,
@@ -410,6 +418,10 @@ mod tests {
             Ok(vec![StatementUse::default()])
         }
 
+        fn database_use(&self) -> Result<DatabaseUse, Error> {
+            Ok(DatabaseUse::default())
+        }
+
         fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
             Ok(BTreeMap::new())
         }
@@ -424,7 +436,6 @@ mod tests {
             selection: None,
             settings: &settings,
             database: "test",
-            databases: &[(1, "other".to_owned()), (2, "test".to_owned())],
             rights: &Rights::of_session(Default::default(), "ann", None, None).expect("the grid is open"),
             context: &test_context(),
             builds: &|| Ok(vec![Progress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),

@@ -6,7 +6,7 @@ use futures::StreamExt;
 
 use super::Coordination;
 use crate::board::{Answer, Lock, Question};
-use crate::statistics::{Shown, StatementUse, TableUse};
+use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 
 impl Coordination {
     async fn answers(&self, question: &Question) -> Vec<Answer> {
@@ -46,12 +46,22 @@ impl Coordination {
         self.answers(&Question::ResetStatements).await;
     }
 
-    /// By the ids of tables.
+    /// By the ids of tables and indexes.
     pub(crate) async fn tables(&self) -> BTreeMap<u32, TableUse> {
         let mut all: BTreeMap<u32, TableUse> = BTreeMap::new();
         for answer in self.answers(&Question::Tables).await {
             let Answer::Tables(tables) = answer else { continue };
             tables.into_iter().for_each(|(table, used)| *all.entry(table).or_default() += used);
+        }
+        all
+    }
+
+    pub(crate) async fn database_use(&self) -> DatabaseUse {
+        let mut all = DatabaseUse::default();
+        for answer in self.answers(&Question::DatabaseUse).await {
+            if let Answer::DatabaseUse(more) = answer {
+                all += more;
+            }
         }
         all
     }

@@ -31,7 +31,7 @@ use crate::parse::{Positions, SetScope, stored};
 use crate::scratch::Scratch;
 use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, Settings, View, check_privilege};
-use crate::statistics::{Shown, StatementUse, TableUse};
+use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 use crate::storage::{Database, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::{EnumLabel, Type};
@@ -244,7 +244,7 @@ impl EvalContext for StatementContext {
 
     fn database_oid(&self) -> u32 {
         let own = self.database.all().into_iter().find(|(_, name)| *name == self.identity.database);
-        own.map_or(oids::DATABASE, |(number, _)| number)
+        own.map_or(oids::DATABASE, |(number, _)| oids::database(number))
     }
 
     fn ctype(&self) -> Ctype {
@@ -258,7 +258,11 @@ impl EvalContext for StatementContext {
         let source = databases.clone();
         let owners = self.awaited(Request::DatabaseOwners, async move |_| Ok(source.owners().await))?;
         let mut owners = owners.unwrap_or_default();
-        Ok(databases.list().into_iter().map(|info| (info.clone(), owners.remove(&info.oid))).collect())
+        let shown = |info: DatabaseInfo| {
+            let owner = owners.remove(&info.oid);
+            (DatabaseInfo { oid: oids::database(info.oid), ..info }, owner)
+        };
+        Ok(databases.list().into_iter().map(shown).collect())
     }
 
     fn user(&self) -> &str {
@@ -311,6 +315,16 @@ impl EvalContext for StatementContext {
             VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
         let column = table.columns().iter().position(|(name, _)| *name == "oid");
         Ok(self.virtual_rows(&table, column.as_slice(), None)?.contains(&vec![Value::Oid(oid)]))
+    }
+
+    fn system_rows(&self, catalog: &str) -> Result<Vec<crate::value::Row>, Error> {
+        let table =
+            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
+        self.virtual_rows(&table, &Vec::from_iter(0..table.columns().len()), None)
+    }
+
+    fn current_query(&self) -> Option<String> {
+        self.remembered.coordination.member.activity().text().map(str::to_owned)
     }
 
     fn trigger_depth(&self) -> u32 {
@@ -487,6 +501,11 @@ impl virtual_tables::Gateways for StatementContext {
             .map(Option::unwrap_or_default)
     }
 
+    fn database_use(&self) -> Result<DatabaseUse, Error> {
+        self.awaited(Request::DatabaseUse, async |it| Ok(it.remembered.coordination.database_use().await))
+            .map(Option::unwrap_or_default)
+    }
+
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
         self.awaited(Request::TableUse, async |it| Ok(it.remembered.coordination.tables().await))
             .map(Option::unwrap_or_default)
@@ -540,6 +559,13 @@ impl StatementContext {
             return;
         }
         *self.remembered.coordination.member.activity().tables.entry(table.id).or_default() += used;
+    }
+
+    /// Counts a scan of an index of the table.
+    pub(super) fn count_index_scan(&self, table: &Table, index: u32) {
+        if !table.is_temporary() {
+            self.remembered.coordination.member.activity().tables.entry(index).or_default().scans += 1;
+        }
     }
 
     /// 42501 unless the user may do this with a sequence.
@@ -625,7 +651,6 @@ impl StatementContext {
             selection,
             settings: &self.settings,
             database: &self.identity.database,
-            databases: &self.database.all(),
             rights: &*self.rights()?,
         };
         table.rows(&sources, wanted)

@@ -12,6 +12,7 @@ mod comments;
 mod constraints;
 mod domains;
 mod drop;
+mod exclusions;
 mod extensions;
 mod indexes;
 mod locks;
@@ -94,6 +95,10 @@ pub(crate) async fn run(
             editor.truncate(names, only, *restart_identity, *cascade).await?
         }
         Change::Reindex(name) => editor.reindex(name).await?,
+        Change::Hint { feature, table } => {
+            table.iter().try_for_each(|table| editor.find_stored_table(table).map(drop))?;
+            editor.ignore(feature);
+        }
         Change::Analyze(names) => editor.analyze(names).await?,
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,
@@ -203,14 +208,18 @@ impl Editor<'_> {
 
     /// 0A000 unless every instance of the grid can read schemas and comments.
     fn require_descriptors(&self, feature: &str) -> Result<(), Error> {
-        if self.has_descriptors() {
+        self.require_level(Feature::Descriptors.level(), feature)
+    }
+
+    /// 0A000 unless the grid works at this feature level or a higher one.
+    fn require_level(&self, needed: u32, feature: &str) -> Result<(), Error> {
+        let level = self.context.database.feature_level();
+        if level >= needed {
             return Ok(());
         }
-        let level = self.context.database.feature_level();
         let message = format!(
-            "{feature} needs feature level {}, and this grid works at level {level} until its upgrade \
-             is finalized",
-            Feature::Descriptors.level()
+            "{feature} needs feature level {needed}, and this grid works at level {level} until its upgrade \
+             is finalized"
         );
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
     }
@@ -257,6 +266,11 @@ impl Editor<'_> {
 
     fn notice(&mut self, code: &'static str, message: String) {
         self.notices.push(Notice { severity: "NOTICE", code, message: message.into(), hint: None });
+    }
+
+    /// Tells the client that a clause or statement which only tunes PostgreSQL was skipped.
+    fn ignore(&mut self, feature: &str) {
+        self.notice("00000", format!("{feature} has no effect, and is not kept"));
     }
 
     /// IF EXISTS, if it was `written`: what is missing is a notice.

@@ -1,4 +1,4 @@
-//! Constraints that are about several rows: foreign keys, and unique ones that are DEFERRABLE.
+//! Constraints that are about several rows: foreign keys, exclusions, and unique ones that are DEFERRABLE.
 //!
 //! While a statement writes, it notes its [`Obligations`]; at its end it carries out the
 //! [actions](super::referential_actions) and looks whether all is well. A child holds its parent's row against removal,
@@ -14,6 +14,7 @@ use quorate_levels::Feature;
 
 use super::StatementContext;
 use super::children::{Purpose, children};
+use super::exclusion::Exclusion;
 use super::index_reader::rows_named;
 use super::is_identical;
 use super::referential_actions::{Actions, Circles, Firing, Step};
@@ -231,6 +232,9 @@ impl Doubt {
     ) -> Result<(), Error> {
         let values = std::mem::take(&mut self.values);
         self.values = match self.constraint(&context.catalog) {
+            Some((table, Constraint::Key(index))) if index.role == Role::Exclusion => {
+                Box::pin(Exclusion::new(table, &index, context)?.conflicting(values, transaction)).await?
+            }
             Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
             Some(_) => {
                 let link = context.catalog.link(self.table, self.constraint)?;
@@ -250,7 +254,14 @@ impl Doubt {
     ) -> Result<(), Error> {
         let Some(first) = self.values.first() else { return Ok(()) };
         if let Some((table, Constraint::Key(index))) = self.constraint(&context.catalog) {
-            return Err(table.duplicate_key(&index.prefix(first)?));
+            if index.role != Role::Exclusion {
+                return Err(table.duplicate_key(&index.prefix(first)?));
+            }
+            let exclusion = Exclusion::new(table, &index, context)?;
+            for values in &self.values {
+                Box::pin(exclusion.refuse(values, transaction)).await?;
+            }
+            return Ok(());
         }
         let link = context.catalog.link(self.table, self.constraint)?;
         if has_rows {

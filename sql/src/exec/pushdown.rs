@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Frame;
 use crate::context::EvalContext as _;
+use crate::corrections::Correction;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::physical::access::Access;
@@ -11,7 +12,10 @@ use crate::physical::portable::{self, Takes};
 use crate::physical::pushdown::{Pushdown, conditions, possible_pushdown, pushdown, replicas_agree};
 use crate::physical::select::{SelectPlan, Source};
 use crate::program::{self, KeyFilter, Parts, Wanted};
-use crate::value::Row;
+use crate::value::{Row, TimeZone};
+
+/// With a higher limit, sorting a page drops too few of its rows to pay.
+const TOP_N_MAX: u64 = 1000;
 
 /// What one execution of a query has the replicas do.
 pub(super) struct Pushed {
@@ -87,14 +91,17 @@ pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>)
     let all = conditions(filter);
     let (scope, replicas) = (run.scope(), run.context.grid_semantics());
     let mut fixed = |expr: &Expr| expr.eval(&scope, &[]).ok();
-    let is_pushed =
-        |part: &&Expr| portable::travels(part, Takes::TimeZone) && replicas_agree(part, access, replicas, &mut fixed);
+    let zone = &run.context.format.time_zone;
+    let has_other_rules =
+        !replicas.includes(Correction::TimeZoneRules) && matches!(zone, TimeZone::Named(zone) if zone.has_changed());
+    let takes = if has_other_rules { Takes::Nothing } else { Takes::TimeZone };
+    let is_pushed = |part: &&Expr| portable::travels(part, takes) && replicas_agree(part, access, replicas, &mut fixed);
     let filter = &all[..all.iter().take_while(is_pushed).count()];
     if filter.is_empty() {
         return None;
     }
     let output = Wanted::Rows { places: &[], keyed: false };
-    let time_zone = Some(&run.context.format.time_zone);
+    let time_zone = (!has_other_rules).then_some(zone);
     let parts = Parts {
         codec: &access.codec,
         ordinals: &access.ordinals,
@@ -114,8 +121,14 @@ fn is_keyed(access: &Access) -> bool {
 
 fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Frame<'_>, limit: Option<u64>) -> Option<Bytes> {
     let all = conditions(&plan.filter);
-    let output = match &plan.grouping {
-        Some(grouping) if what.groups => Wanted::Groups { keys: &grouping.keys, calls: &grouping.aggregates },
+    let scope = run.scope();
+    // Under LIMIT NULL, `limit` is only an estimate.
+    let has_limit = || plan.limit.as_ref().is_some_and(|it| it.eval(&scope, &[]).is_ok_and(|rows| !rows.is_null()));
+    let output = match (&plan.grouping, limit) {
+        (Some(grouping), _) if what.groups => Wanted::Groups { keys: &grouping.keys, calls: &grouping.aggregates },
+        (_, Some(count @ ..=TOP_N_MAX)) if what.top_n && has_limit() => {
+            Wanted::TopN { places: &what.places, output: &plan.output, order: &plan.order_by, count: count as usize }
+        }
         _ => Wanted::Rows { places: &what.places, keyed: is_keyed(access) },
     };
     // Every row that comes is a row of the answer only if nothing is asked of it any more.
@@ -129,6 +142,5 @@ fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Frame<'_>, 
         time_zone: None,
         ctype: run.context.ctype(),
     };
-    let scope = run.scope();
     program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
 }

@@ -16,6 +16,7 @@ use quorate_levels::Feature;
 
 use super::StatementContext;
 use super::evaluate::StoredEvaluator;
+use super::exclusion::group_lock;
 use super::integrity::Obligations;
 use super::is_identical;
 use super::row_limits;
@@ -25,7 +26,6 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::target::{BoundIndex, Record, Target, Twins};
-use crate::parse::ddl::Timing;
 use crate::statistics::TableUse;
 use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
@@ -328,10 +328,15 @@ impl RowWriter {
                 if is_weak && before.exclusive && index.role != Role::Anchor && self.vacated.len() < KEYS_AT_ONCE {
                     self.vacated.push((before.placement, before.key.clone()));
                 }
+                if is_weak && index.role == Role::Exclusion && self.vacated.len() < KEYS_AT_ONCE {
+                    let values = index.values(&before.key)?;
+                    let lock = index.is_whole(&values).then(|| group_lock(table, index, &values)).transpose()?;
+                    self.vacated.extend(lock.filter(|lock| !self.vacated.contains(lock)));
+                }
                 remove(index, before, is_weak, transaction).await?;
             }
             let Some(mut after) = after else { continue };
-            if index.timing != Timing::NotDeferrable
+            if index.is_checked_by_scan()
                 && let values = index.values(&after.key)?
                 && index.is_whole(&values)
             {

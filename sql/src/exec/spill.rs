@@ -12,5 +12,5 @@ mod spool;
 
 pub(super) use partitions::{Partitions, hash_key};
 pub(super) use reservation::Reservation;
-pub(super) use sort::{SortedRows, Sorter, compare_rows, compare_values, sort_rows};
+pub(super) use sort::{SortedRows, Sorter, compare_rows, sort_rows};
 pub(crate) use spool::{Spool, SpoolReader, SpoolSpace};

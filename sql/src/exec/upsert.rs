@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::exclusion::Exclusion;
 use super::index_reader::rows_named;
 use super::operator::evaluate_for_row;
 use super::parts::is_self_modified;
@@ -108,6 +109,7 @@ impl<'a> Upserter<'a> {
                 Some((index, StoredRow { value: value.filter(|_| !outdated.contains(&key))?, key }))
             });
             let (old, new) = match (&self.plan.new_row, again, in_the_way) {
+                (None, false, None) if self.is_excluded(&row, changes, transaction).await? => continue,
                 (_, false, None) => (None, row),
                 (None, ..) => continue,
                 (Some(_), true, _) => return Err(second_time()),
@@ -140,6 +142,27 @@ impl<'a> Upserter<'a> {
             changes.write(old, Some(new), xmax, transaction).await?;
         }
         Ok(())
+    }
+
+    /// Whether an exclusion constraint among the arbiters forbids the row.
+    async fn is_excluded(
+        &self,
+        row: &[Value],
+        changes: &mut Changes<'_>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        let context = &changes.run.context;
+        for bound in self.plan.arbiters.iter().filter(|bound| !bound.index.unique) {
+            Box::pin(changes.writer().write_held(transaction)).await?;
+            let values = bound.values(&Scope::of(context), row)?;
+            let Some(values) = values.filter(|values| bound.index.is_whole(values)) else { continue };
+            let exclusion = Exclusion::new(&self.target.table, &bound.index, context)?;
+            exclusion.lock(std::slice::from_ref(&values), transaction).await?;
+            if Box::pin(exclusion.find_conflict(&values, false, transaction)).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The row after DO UPDATE, from the old row followed by `excluded`; `None` if its condition does not hold.

@@ -34,6 +34,7 @@ pub(super) enum Request {
     Locks,
     Statements,
     TableUse,
+    DatabaseUse,
     IndexBuilds,
     Epochs,
 }

@@ -58,6 +58,18 @@ impl Session {
         (activity.client, activity.application_name) = (client.or(activity.client), name);
     }
 
+    pub(super) fn count_transaction(&self, has_committed: bool) {
+        let counters = &mut self.member().activity().database;
+        *if has_committed { &mut counters.commits } else { &mut counters.rollbacks } += 1;
+    }
+
+    /// Sets the read-only settings that describe the instance. Must precede the first statement.
+    pub fn describe_instance(&mut self, max_connections: usize, port: u16, offers_tls: bool) {
+        self.settings.preset("max_connections", &max_connections.to_string());
+        self.settings.preset("port", &port.to_string());
+        self.settings.preset("ssl", if offers_tls { "on" } else { "off" });
+    }
+
     /// Its user, its database and its process id.
     pub fn who(&self) -> (&str, &str, i32) {
         (&self.identity.user, &self.identity.database, self.identity.process_id)

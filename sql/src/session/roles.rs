@@ -9,7 +9,7 @@ use quorate_levels::Feature;
 
 use super::Session;
 use crate::answer::{CommandTag, Notice};
-use crate::catalog::{Catalog, GridRole, Rights, Roles, RolesChange, denied, no_role};
+use crate::catalog::{Catalog, GridRole, Rights, Roles, RolesChange, denied, no_role, predefined_roles};
 use crate::error::{Error, SqlState};
 use crate::exec::statement::{conceal, present_catalog};
 use crate::format::{FormatSettings, parse_timestamptz};
@@ -22,6 +22,14 @@ fn has_dependents(role: &str) -> Error {
     let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .with_hint("Use REASSIGN OWNED and DROP OWNED first, in every database.")
+}
+
+fn refuse_predefined(name: &str) -> Result<(), Error> {
+    if !predefined_roles::contains(name) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::new("42939"), format!("role name \"{name}\" is reserved"))
+        .with_detail("A predefined role cannot be changed or dropped."))
 }
 
 impl Session {
@@ -147,6 +155,7 @@ impl RoleEditor<'_> {
             }
             RoleChange::Alter(role, options) => {
                 let name = rights.existing(role)?;
+                refuse_predefined(&name)?;
                 let flags = [
                     options.superuser,
                     options.creates_roles,
@@ -230,10 +239,13 @@ impl RoleEditor<'_> {
 
     /// `admin`: `None` for no member.
     fn set_member(&mut self, role: &str, member: &str, admin: Option<bool>) -> Result<(), Error> {
-        let (is_superuser, known) = (self.roles.find(role)?.superuser, &self.rights.roles);
-        let has_option = || {
-            known.above(&self.rights.user, false).iter().any(|own| known.all[own].member_of.get(role) == Some(&true))
-        };
+        let is_superuser = self.roles.find(role)?.superuser;
+        refuse_predefined(member)?;
+        if admin.is_some() && predefined_roles::contains(role) && self.level < Feature::PredefinedRoles.level() {
+            let feature = "a predefined role before the grid's upgrade is finalized";
+            return Err(Error::unsupported(feature, "quorate-admin gridUpgrade"));
+        }
+        let has_option = || self.rights.roles.administers(&self.rights.user, role);
         if !(self.rights.is_superuser || (!is_superuser && (self.rights.manages(role) || has_option()))) {
             return Err(denied(format!("must have admin option on role \"{role}\"")));
         }
@@ -250,6 +262,7 @@ impl RoleEditor<'_> {
     }
 
     fn drop(&mut self, name: &str, if_exists: bool, catalog: Option<&Catalog>) -> Result<(), Error> {
+        refuse_predefined(name)?;
         if !self.rights.manages(name) {
             return Err(denied("permission denied to drop role"));
         }

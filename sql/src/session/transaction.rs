@@ -140,6 +140,7 @@ impl Session {
         let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
         let wants_epoch = self.wants_epoch || (has_written && self.settings.create_epoch_at_commit());
         let is_to_stay = wants_epoch || (has_written && self.settings.durable_commit());
+        let was_open = self.open.is_some();
         let result = match self.open.take() {
             Some(open) if self.remembered.coordination.is_used() => {
                 Box::pin(self.remembered.coordination.commit(open.transaction)).await
@@ -147,6 +148,9 @@ impl Session {
             Some(open) => open.transaction.commit().await,
             None => Ok(()),
         };
+        if was_open {
+            self.count_transaction(result.is_ok());
+        }
         if result.is_ok() {
             self.outlive();
         }
@@ -182,6 +186,7 @@ impl Session {
         if let Some(open) = self.open.take() {
             open.transaction.rollback().await;
         }
+        self.count_transaction(false);
         self.leave_block();
         self.settings.end_transaction(false);
     }

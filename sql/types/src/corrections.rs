@@ -107,6 +107,8 @@ pub enum Correction {
     SubstrPositions,
     /// Level 3 refused the patterns that only the `regex` crate accepts.
     RustPatterns,
+    /// Time zones had the rules of release 2025b of the IANA database.
+    TimeZoneRules,
 }
 
 impl Correction {
@@ -116,7 +118,7 @@ impl Correction {
             Self::NumericRange => 3,
             Self::NumericZero | Self::ZoneAbbreviations | Self::DateTimeInput | Self::TypeNames | Self::Formatting => 3,
             Self::RegularExpressions | Self::CharEscapes => 3,
-            Self::SubstrPositions | Self::RustPatterns => 4,
+            Self::SubstrPositions | Self::RustPatterns | Self::TimeZoneRules => 4,
         }
     }
 
@@ -137,6 +139,7 @@ impl Correction {
             Self::RegularExpressions => "regular expressions",
             Self::SubstrPositions => "substr with a quoted start position",
             Self::RustPatterns => "regular expressions in Rust's syntax",
+            Self::TimeZoneRules => "the rules of time zones",
             Self::CharEscapes => "casts from text to \"char\"",
         }
     }

@@ -255,6 +255,9 @@ impl Type {
             Type::Extended(kind @ (Extended::Bit | Extended::VarBit | Extended::TimeTz), _) => {
                 Type::Extended(kind, u32::try_from(modifier).ok())
             }
+            Type::Extended(kind, _) if kind.max_dimensions().is_some() => {
+                Type::Extended(kind, u32::try_from(modifier).ok())
+            }
             Type::Array(element) => Type::from_oid_and_modifier(element.oid(), modifier)?.array(),
             other => other,
         })
@@ -373,6 +376,13 @@ impl Type {
                 _ if *length < 1 => bad(format!("length for type {} must be at least 1", self.internal_name())),
                 _ => bad(format!("length for type {} cannot exceed {MAX_BITS}", self.internal_name())),
             },
+            (Type::Extended(kind, _), [dimensions]) if kind.max_dimensions().is_some() => {
+                match (u32::try_from(*dimensions), kind.max_dimensions().unwrap_or(0)) {
+                    _ if *dimensions < 1 => bad(format!("dimensions for type {name} must be at least 1")),
+                    (Ok(dimensions), max) if dimensions <= max => Ok(Type::Extended(*kind, Some(dimensions))),
+                    (_, max) => bad(format!("dimensions for type {name} cannot exceed {max}")),
+                }
+            }
             (Type::Numeric(_), [precision, rest @ ..]) if rest.len() <= 1 => {
                 let max = NUMERIC_MAX_PRECISION;
                 let scale = rest.first().copied().unwrap_or(0);
@@ -496,7 +506,8 @@ impl Type {
         match self {
             Type::Numeric(Some((precision, scale))) if *precision > 38 || scale.unsigned_abs() > 38 => 3,
             Type::Interval(modifier) if *modifier != IntervalModifier::NONE => 3,
-            Type::Extended(..) | Type::User(_) | Type::Record(_) => 3,
+            Type::Extended(kind, _) => kind.feature_level(),
+            Type::User(_) | Type::Record(_) => 3,
             Type::Array(element) if element.element().is_some() => 3,
             Type::Array(element) => element.feature_level(),
             _ => 1,

@@ -18,6 +18,7 @@ mod numeric;
 mod record;
 mod time_zone;
 mod zone_abbreviations;
+mod zone_rules;
 
 use std::sync::Arc;
 
@@ -34,6 +35,8 @@ pub use interval::Interval;
 pub use numeric::Numeric;
 pub use record::Record;
 pub use time_zone::TimeZone;
+pub use zone_abbreviations::zone_abbreviations;
+pub use zone_rules::{NamedZone, TIME_ZONE_VERSION};
 
 pub(crate) use compare::canonical_bits;
 pub use datetime::is_infinite;
@@ -169,7 +172,8 @@ impl Value {
     pub fn feature_level(&self) -> u32 {
         match self {
             Value::Numeric(number) => number.feature_level(),
-            Value::Record(_) | Value::Datum(_) => 3,
+            Value::Datum(datum) => datum.ty().feature_level(),
+            Value::Record(_) => 3,
             Value::Array(array) if !array.is_plain() => 3,
             Value::Array(array) => {
                 array.values().iter().map(Value::feature_level).fold(array.element_type().feature_level(), u32::max)

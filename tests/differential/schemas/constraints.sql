@@ -25,8 +25,9 @@ CREATE TABLE bad (a int CHECK (a > (SELECT 1)))
 CREATE TABLE bad (a int CHECK (sum(a) > 1))
 CREATE TABLE bad (a float8 GENERATED ALWAYS AS (random()) STORED)
 CREATE TABLE bad (a int GENERATED ALWAYS AS (b) STORED, b int GENERATED ALWAYS AS (1) STORED)
--- differs: EXCLUDE is refused by name
 CREATE TABLE apart (a int, EXCLUDE (a WITH =))
+INSERT INTO apart VALUES (1), (2)
+INSERT INTO apart VALUES (1)
 DROP TABLE IF EXISTS apart
 
 -- Foreign keys with every action.

@@ -29,6 +29,7 @@ mod duplicates;
 mod durability;
 mod epochs;
 mod eras;
+mod exclusions;
 mod export;
 mod failovers;
 mod formats;

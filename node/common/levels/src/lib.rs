@@ -99,4 +99,10 @@ features! {
     StableBackupFolders = 4,
     /// Pinned names for the `RETURN` and `BEGIN ATOMIC` bodies of routines. Older binaries would bind the text alone.
     PinnedBodies = 4,
+    /// EXCLUDE constraints.
+    ExclusionConstraints = 4,
+    /// Privileges that the owner of a relation has revoked from itself.
+    WithheldPrivileges = 4,
+    /// Members of PostgreSQL's predefined roles.
+    PredefinedRoles = 4,
 }

@@ -1,6 +1,7 @@
 //! Owners and privileges, as the catalog stores them.
 //!
-//! Roles are named, not numbered: they belong to the grid, and a database may be restored in another. An owner has all privileges, and only it grants.
+//! Roles are named, not numbered: they belong to the grid, and a database may be restored in another. Only an owner
+//! grants. It has all privileges that it has not revoked from itself.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,9 @@ pub struct Acl {
     pub owner: Option<String>,
     /// None is empty, and none is there twice.
     pub grants: Vec<Granted>,
+    /// The privileges on a relation that its owner has revoked from itself. Only descriptors store them.
+    #[serde(skip)]
+    pub withheld: Privileges,
 }
 
 /// What one role was granted.
@@ -28,7 +32,19 @@ pub struct Granted {
 
 impl Acl {
     pub fn for_all(privileges: Privileges) -> Acl {
-        Acl { owner: None, grants: vec![Granted { to: None, column: None, privileges }] }
+        Acl { grants: vec![Granted { to: None, column: None, privileges }], ..Acl::default() }
+    }
+
+    pub fn owned_by(owner: Option<String>) -> Acl {
+        Acl { owner, ..Acl::default() }
+    }
+
+    /// Applies a GRANT or REVOKE to the owner's own privileges, if it names the owner and the whole object.
+    pub fn change_own(&mut self, change: &Granted, gives: bool) {
+        if change.to.is_some() && change.to == self.owner && change.column.is_none() {
+            self.withheld =
+                if gives { self.withheld.without(change.privileges) } else { self.withheld | change.privileges };
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -56,16 +72,18 @@ impl Acl {
     pub fn gives_more(&self, other: &Acl, privilege: Privileges) -> bool {
         let holders = |acl: &Acl| -> Vec<Option<String>> {
             let granted = acl.grants.iter().filter(|known| known.privileges.has_any(privilege));
-            granted.map(|known| known.to.clone()).chain(acl.owner.clone().map(Some)).collect()
+            let owner = acl.owner.clone().filter(|_| !privilege.without(acl.withheld).is_empty());
+            granted.map(|known| known.to.clone()).chain(owner.map(Some)).collect()
         };
         let left = holders(other);
         !left.contains(&None) && holders(self).iter().any(|holder| !left.contains(holder))
     }
 
-    /// The former owner keeps nothing.
+    /// The former owner keeps nothing. The new one gets its privileges, in addition to those granted to it.
     pub fn give_to(&mut self, owner: Option<String>) {
         let former = std::mem::replace(&mut self.owner, owner);
         self.revoke_all(former.as_slice());
+        self.grants.clone().iter().for_each(|granted| self.change_own(granted, true));
     }
 
     pub fn is_owned_by(&self, roles: &[String]) -> bool {
@@ -85,10 +103,13 @@ impl Acl {
         let item = |to: Option<&str>, privileges: Privileges| {
             format!("{}={}/{}", to.map(quote_ident).unwrap_or_default(), privileges.letters(), quote_ident(owner))
         };
-        let granted = self.grants.iter().filter(|known| known.column == of.err() && known.to.as_deref() != Some(owner));
+        let is_listed =
+            |known: &&Granted| known.to.as_deref() != Some(owner) || (of.is_err() && !self.withheld.is_empty());
+        let granted = self.grants.iter().filter(|known| known.column == of.err()).filter(is_listed);
         let granted: Vec<String> = granted.map(|known| item(known.to.as_deref(), known.privileges)).collect();
-        let own = of.ok().filter(|_| !granted.is_empty()).map(|kind| item(Some(owner), kind.privileges()));
-        own.into_iter().chain(granted).collect()
+        let own = of.ok().filter(|_| !granted.is_empty() || !self.withheld.is_empty());
+        let own = own.map(|kind| kind.privileges().without(self.withheld)).filter(|own| !own.is_empty());
+        own.map(|own| item(Some(owner), own)).into_iter().chain(granted).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Index, IndexKey, Role, Table, oids};
+use super::{Catalog, Index, Role, Table, oids};
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Action, Timing};
@@ -101,6 +101,7 @@ impl Constraint<'_> {
     pub fn kind(&self) -> &'static str {
         match self {
             Constraint::Key(index) if index.role == Role::Primary => "PRIMARY KEY",
+            Constraint::Key(index) if index.role == Role::Exclusion => "EXCLUDE",
             Constraint::Key(_) => "UNIQUE",
             Constraint::Check(_) => "CHECK",
             Constraint::Foreign(_) => "FOREIGN KEY",
@@ -129,7 +130,7 @@ impl Constraint<'_> {
     /// Ids of the columns of its own table that it is about.
     pub fn columns(&self, table: &Table) -> Vec<usize> {
         match self {
-            Constraint::Key(index) => index.keys.iter().filter_map(IndexKey::column).collect(),
+            Constraint::Key(index) => index.written_order().iter().filter_map(|at| index.keys[*at].column()).collect(),
             Constraint::Check(check) => table
                 .columns_in(&check.expression)
                 .iter()

@@ -1,6 +1,6 @@
 //! What is in the catalog as SQL text, in the words of PostgreSQL's `pg_get_*def` functions.
 
-use super::{Catalog, Constraint, Index, Table};
+use super::{Catalog, Constraint, Index, Role, Table};
 use crate::keywords::quote_ident;
 use crate::parse::ddl::{Action, Indexed, Timing, option_list};
 use crate::parse::stored;
@@ -44,9 +44,11 @@ fn table_name(table: &Table, is_visible: bool) -> String {
     if is_visible { quote_ident(&table.name) } else { qualified_name(&table.schema.name, &table.name) }
 }
 
-/// `CREATE INDEX …`
-pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: Show<'_>) -> String {
-    let parts = index.keys.iter().zip(index_columns(table, index, show)).map(|(part, shown)| {
+/// `USING method (…)` and the clauses before WHERE. `operator` gives the text after the key at an index.
+fn index_body(table: &Table, index: &Index, show: Show<'_>, operator: &dyn Fn(usize) -> String) -> String {
+    let shown = index_columns(table, index, show);
+    let parts = index.written_order().into_iter().map(|at| {
+        let part = &index.keys[at];
         let class = part.class.as_ref().map(|class| format!(" {class}")).unwrap_or_default();
         let order = match (part.descending, part.nulls_first) {
             (false, false) => "",
@@ -54,19 +56,27 @@ pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: 
             (true, true) => " DESC",
             (true, false) => " DESC NULLS LAST",
         };
-        format!("{shown}{class}{order}")
+        format!("{}{class}{order}{}", shown[at], operator(at))
     });
     format!(
-        "CREATE {}INDEX {} ON {}{} USING {} ({}){}{}{}{}",
-        word(index.unique, "UNIQUE "),
-        quote_ident(&index.name),
-        word(table.is_partitioned(), "ONLY "),
-        table_name(table, omits_schema),
+        "USING {} ({}){}{}{}",
         index.method.kind.name(),
         parts.collect::<Vec<_>>().join(", "),
         listed(" INCLUDE", table, &index.include),
         word(index.nulls_not_distinct, " NULLS NOT DISTINCT"),
         word(!index.method.options.is_empty(), &format!(" WITH {}", option_list(&index.method.options))),
+    )
+}
+
+/// `CREATE INDEX …`
+pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: Show<'_>) -> String {
+    format!(
+        "CREATE {}INDEX {} ON {}{} {}{}",
+        word(index.unique, "UNIQUE "),
+        quote_ident(&index.name),
+        word(table.is_partitioned(), "ONLY "),
+        table_name(table, omits_schema),
+        index_body(table, index, show, &|_| String::new()),
         index.predicate.as_ref().map(|predicate| format!(" WHERE {}", show(predicate))).unwrap_or_default(),
     )
 }
@@ -81,6 +91,11 @@ pub fn constraint_definition(
 ) -> String {
     let mut text = constraint.kind().to_owned();
     match constraint {
+        Constraint::Key(index) if index.role == Role::Exclusion => {
+            text +=
+                &format!(" {}", index_body(table, index, show, &|at| format!(" WITH {}", index.exclusion[at].symbol)));
+            text.extend(index.predicate.as_ref().map(|predicate| format!(" WHERE ({})", show(predicate))));
+        }
         Constraint::Key(index) => {
             text += &listed(word(index.nulls_not_distinct, " NULLS NOT DISTINCT"), table, &constraint.columns(table));
             text += &listed(" INCLUDE", table, &index.include);

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::{DatabaseAcl, Extension, Routine, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids};
+use super::{
+    DatabaseAcl, Extension, Role, Routine, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids,
+};
 use crate::corrections::Semantics;
 use crate::error::Error;
 use positional::{take, write};
@@ -176,7 +178,15 @@ impl Description {
     /// checks and generated columns from it.
     pub fn feature_level_to_use(row: &[u8]) -> u32 {
         let to_decode = Description::feature_level_of(row);
-        let Ok(Description::Table(table)) = Description::decode(row) else { return to_decode };
+        let table = match Description::decode(row) {
+            Ok(Description::Table(table)) => table,
+            Ok(Description::Extension(extension)) => {
+                return Extension::available(&extension.name).map_or(to_decode, |it| it.feature_level);
+            }
+            _ => return to_decode,
+        };
+        let has_exclusion = table.indexes.iter().any(|index| index.role == Role::Exclusion);
+        let to_decode = if has_exclusion { Feature::ExclusionConstraints.level() } else { to_decode };
         let of_indexes = table.stored_indexes().map(|index| index.semantics);
         let of_checks = table.checks.iter().map(|check| check.semantics);
         let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));

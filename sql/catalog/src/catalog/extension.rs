@@ -11,7 +11,9 @@ pub struct AvailableExtension {
     pub name: &'static str,
     pub version: &'static str,
     pub comment: &'static str,
-    /// The beginnings of the names of its functions, except for overloads on its own type.
+    /// The first feature level whose binaries have it.
+    pub feature_level: u32,
+    /// The beginnings of the names of its functions, except for overloads on its own type. A whole name ends in `(`.
     functions: &'static [&'static str],
 }
 
@@ -19,49 +21,110 @@ pub struct AvailableExtension {
 pub const PLPGSQL: &str = "plpgsql";
 
 /// All extensions that can be installed.
-pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 8] = [
+pub const AVAILABLE_EXTENSIONS: [AvailableExtension; 13] = [
     AvailableExtension {
         name: "btree_gin",
         version: "1.3",
         comment: "support for indexing common datatypes in GIN",
+        feature_level: 3,
         functions: &[],
     },
     AvailableExtension {
         name: "btree_gist",
         version: "1.7",
         comment: "support for indexing common datatypes in GiST",
+        feature_level: 3,
         functions: &[],
     },
     AvailableExtension {
         name: "citext",
         version: "1.6",
         comment: "data type for case-insensitive character strings",
+        feature_level: 3,
         functions: &["citext"],
+    },
+    AvailableExtension {
+        name: "fuzzystrmatch",
+        version: "1.1",
+        comment: "determine similarities and distance between strings",
+        feature_level: 4,
+        functions: &["difference(", "levenshtein(", "levenshtein_less_equal(", "soundex(", "text_soundex("],
     },
     AvailableExtension {
         name: "hstore",
         version: "1.8",
         comment: "data type for storing sets of (key, value) pairs",
+        feature_level: 3,
         functions: &["hstore"],
+    },
+    AvailableExtension {
+        name: "ltree",
+        version: "1.2",
+        comment: "data type for hierarchical tree-like structures",
+        feature_level: 4,
+        functions: &["index(", "lca(", "ltree2text(", "nlevel(", "subltree(", "subpath(", "text2ltree("],
+    },
+    AvailableExtension {
+        name: "pg_stat_statements",
+        version: "1.10",
+        comment: "track planning and execution statistics of all SQL statements executed",
+        feature_level: 4,
+        functions: &[],
     },
     AvailableExtension {
         name: "pg_trgm",
         version: "1.6",
         comment: "text similarity measurement and index searching based on trigrams",
+        feature_level: 3,
         functions: &["set_limit", "show_limit", "show_trgm", "similarity", "strict_word_similarity", "word_similarity"],
     },
     AvailableExtension {
         name: "pgcrypto",
         version: "1.3",
         comment: "cryptographic functions",
+        feature_level: 3,
         functions: &["crypt", "digest", "gen_random_bytes", "gen_salt", "hmac"],
     },
-    AvailableExtension { name: PLPGSQL, version: "1.0", comment: "PL/pgSQL procedural language", functions: &[] },
+    AvailableExtension {
+        name: PLPGSQL,
+        version: "1.0",
+        comment: "PL/pgSQL procedural language",
+        feature_level: 3,
+        functions: &[],
+    },
+    AvailableExtension {
+        name: "unaccent",
+        version: "1.1",
+        comment: "text search dictionary that removes accents",
+        feature_level: 4,
+        functions: &["unaccent("],
+    },
     AvailableExtension {
         name: "uuid-ossp",
         version: "1.1",
         comment: "generate universally unique identifiers (UUIDs)",
+        feature_level: 3,
         functions: &["uuid_generate_", "uuid_nil", "uuid_ns_"],
+    },
+    AvailableExtension {
+        name: "vector",
+        version: "0.8.1",
+        comment: "vector data type and ivfflat and hnsw access methods",
+        feature_level: 4,
+        functions: &[
+            "binary_quantize(",
+            "cosine_distance(",
+            "hamming_distance(",
+            "inner_product(",
+            "jaccard_distance(",
+            "l1_distance(",
+            "l2_distance(",
+            "l2_norm(",
+            "l2_normalize(",
+            "subvector(",
+            "vector_dims(",
+            "vector_norm(",
+        ],
     },
 ];
 
@@ -87,9 +150,9 @@ impl Extension {
         ty.element().unwrap_or(ty).extended()?.extension()
     }
 
-    /// The type that it provides, which has the extension's name.
-    pub fn provided_type(&self) -> Option<Type> {
-        Extended::ALL.iter().find(|kind| kind.extension() == Some(&self.name)).map(|kind| kind.ty())
+    /// The types that it provides.
+    pub fn provided_types(&self) -> impl Iterator<Item = Extended> {
+        Extended::ALL.iter().copied().filter(|kind| kind.extension() == Some(&self.name))
     }
 
     /// The name of its schema.
@@ -112,7 +175,8 @@ impl Catalog {
 
     /// The installed extension without which no function of this name exists.
     pub fn extension_of_function(&self, name: &str) -> Option<&Arc<Extension>> {
-        let provides = |it: &&AvailableExtension| it.functions.iter().any(|start| name.starts_with(start));
+        let is_named = |start: &&str| name.starts_with(start) || start.strip_suffix('(') == Some(name);
+        let provides = |it: &&AvailableExtension| it.functions.iter().any(is_named);
         self.extension(AVAILABLE_EXTENSIONS.iter().find(provides)?.name)
     }
 }

@@ -61,6 +61,18 @@ pub struct Index {
     /// The access method as it was written. [`Index::is_inverted`] tells how it is stored.
     #[serde(skip)]
     pub method: IndexMethod,
+    /// For [`Role::Exclusion`], one for each of `keys`. Those with `=` come first, so that rows which may conflict
+    /// have adjacent entries.
+    #[serde(skip)]
+    pub exclusion: Vec<ExclusionOperator>,
+}
+
+/// The operator of one key of an exclusion constraint. Stored in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExclusionOperator {
+    pub symbol: String,
+    /// The position of the key in the constraint as it was written.
+    pub position: usize,
 }
 
 /// What an index is there for.
@@ -74,6 +86,8 @@ pub enum Role {
     Primary,
     /// Hidden: the keys of the rows once more, for the children that refer to them.
     Anchor,
+    /// An EXCLUDE constraint of the same name. It is stored as a B-tree, whatever its access method.
+    Exclusion,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,7 +215,35 @@ impl Index {
     }
 
     pub fn is_constraint(&self) -> bool {
-        matches!(self.role, Role::Unique | Role::Primary)
+        matches!(self.role, Role::Unique | Role::Primary | Role::Exclusion)
+    }
+
+    /// Whether a conflict is found by reading the entries after they are written, and not by the storage.
+    pub fn is_checked_by_scan(&self) -> bool {
+        self.timing != Timing::NotDeferrable || self.role == Role::Exclusion
+    }
+
+    /// The indexes into `keys`, in the order of the definition.
+    pub fn written_order(&self) -> Vec<usize> {
+        let mut order = Vec::from_iter(0..self.keys.len());
+        order.sort_by_key(|at| self.exclusion.get(*at).map(|operator| operator.position));
+        order
+    }
+
+    /// The index as the catalogs show it, with its keys in the order of the definition.
+    pub fn as_written(index: Cow<'_, Index>) -> Cow<'_, Index> {
+        if index.exclusion.is_empty() {
+            return index;
+        }
+        let order = index.written_order();
+        let keys = order.iter().map(|at| index.keys[*at].clone()).collect();
+        let exclusion = order.iter().map(|at| index.exclusion[*at].clone()).collect();
+        Cow::Owned(Index { keys, exclusion, ..index.into_owned() })
+    }
+
+    /// Whether ON CONFLICT can use it.
+    pub fn can_arbitrate(&self) -> bool {
+        (self.unique || self.role == Role::Exclusion) && !self.building
     }
 
     /// Whether anything of it is made of the column at this position.
@@ -278,6 +320,7 @@ impl Table {
             semantics: Semantics::default(),
             replaces: None,
             method: IndexMethod::default(),
+            exclusion: Vec::new(),
         })
     }
 

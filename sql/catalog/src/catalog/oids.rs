@@ -17,8 +17,8 @@ pub const USER: u32 = 10;
 pub const DATABASE_OWNER: u32 = 6171;
 /// The name of the role [`DATABASE_OWNER`].
 pub const DATABASE_OWNER_NAME: &str = "pg_database_owner";
-/// The database.
-pub const DATABASE: u32 = 1;
+/// The first database.
+pub const DATABASE: u32 = database(1);
 /// The tablespace `pg_default`.
 pub const TABLESPACE: u32 = 1663;
 /// The access method of tables.
@@ -44,6 +44,11 @@ const ROW_TYPES: u32 = 0x6000_0000;
 const ROW_ARRAY_TYPES: u32 = 0x7000_0000;
 const DEFAULTS: u32 = 0x8000_0000;
 const RANGE: u32 = 0xF000_0000;
+
+/// The database with this number. Tools such as pgAdmin hide databases with an OID below 16384.
+pub const fn database(number: u32) -> u32 {
+    16_383 + number
+}
 
 /// The index of a table's primary key.
 pub fn index(table: u32) -> u32 {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::predefined_roles::{self, READ_ALL_DATA, WRITE_ALL_DATA};
 use super::{Acl, oids};
 use crate::error::{Error, SqlState};
 use crate::parse::Verifier;
@@ -44,7 +45,7 @@ pub struct GridRole {
 pub struct Roles {
     /// Rises with every change.
     pub version: u64,
-    /// By name.
+    /// By name, without the predefined ones.
     pub all: BTreeMap<String, GridRole>,
     /// A secret of the grid, once that is secured.
     pub seed: Option<Vec<u8>>,
@@ -66,23 +67,36 @@ pub fn denied(message: impl Into<String>) -> Error {
 }
 
 pub fn no_role(name: &str) -> Error {
-    let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
-    let hint =
-        "There are no predefined roles: use GRANT … ON ALL TABLES IN SCHEMA public, and ALTER DEFAULT PRIVILEGES.";
-    if name.starts_with("pg_") { error.with_hint(hint) } else { error }
+    Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
 }
 
 impl Roles {
+    /// A stored or predefined role.
+    pub fn get(&self, name: &str) -> Option<&GridRole> {
+        self.all.get(name).or_else(|| predefined_roles::ROLES.get(name))
+    }
+
+    /// The predefined and the stored roles.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &GridRole)> {
+        predefined_roles::ROLES.iter().chain(&self.all)
+    }
+
+    /// Whether a role, or one that it is a member of, has ADMIN OPTION on `role`.
+    pub fn administers(&self, name: &str, role: &str) -> bool {
+        let has_option = |own: &GridRole| own.member_of.get(role) == Some(&true);
+        self.above(name, false).iter().any(|own| self.get(own).is_some_and(has_option))
+    }
+
     /// Errors: 42704.
     pub fn find(&self, name: &str) -> Result<&GridRole, Error> {
-        self.all.get(name).ok_or_else(|| no_role(name))
+        self.get(name).ok_or_else(|| no_role(name))
     }
 
     /// A role and those that it is a member of, by any steps; `inherited`: only those whose privileges it has without SET ROLE.
     pub fn above(&self, name: &str, inherited: bool) -> BTreeSet<String> {
         let (mut found, mut next) = (BTreeSet::new(), vec![name]);
         while let Some(name) = next.pop() {
-            if let Some(role) = self.all.get(name).filter(|_| found.insert(name.to_owned()))
+            if let Some(role) = self.get(name).filter(|_| found.insert(name.to_owned()))
                 && (role.inherits || !inherited)
             {
                 next.extend(role.member_of.keys().map(String::as_str));
@@ -139,7 +153,7 @@ impl Rights {
         match role {
             None => Ok(self),
             Some(role) if role == self.user && !self.roles.all.contains_key(role) => Ok(self),
-            Some(role) if !self.roles.all.contains_key(role) => {
+            Some(role) if self.roles.get(role).is_none() => {
                 Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, no_role(role).message.clone()))
             }
             Some(role) if self.is_member_of(role) => Ok(Rights::new(self.roles, role, &self.user)),
@@ -168,7 +182,7 @@ impl Rights {
     /// Those of another role; PUBLIC's for `public`. In an open grid anybody may be asked about. Errors: 42704.
     pub fn of(&self, name: &str) -> Result<Rights, Error> {
         let mut other = Rights::new(self.roles.clone(), name, &self.session_user);
-        if name != "public" && !self.roles.all.contains_key(name) {
+        if name != "public" && self.roles.get(name).is_none() {
             other.is_superuser = self.roles.seed.is_none() || name == SUPERUSERS;
             return if other.is_superuser { Ok(other) } else { Err(no_role(name)) };
         }
@@ -189,9 +203,9 @@ impl Rights {
 
     /// Whether it may change another role, or say who is a member of it, by its attributes.
     pub fn manages(&self, role: &str) -> bool {
-        // A member of a superuser can become one.
-        let is_mighty = || self.roles.above(role, false).iter().any(|above| self.roles.all[above].superuser);
-        self.is_superuser || (self.creates_roles() && !is_mighty())
+        // Otherwise CREATEROLE would lead to a superuser's rights, or to the data of all roles.
+        let is_privileged = |name: &String| self.roles.all.get(name).is_none_or(|role| role.superuser);
+        self.is_superuser || (self.creates_roles() && !self.roles.above(role, false).iter().any(is_privileged))
     }
 
     pub fn owns(&self, acl: &Acl) -> bool {
@@ -200,7 +214,11 @@ impl Rights {
 
     /// Whether it has any of these privileges on the whole, or on a column whose id `counts`.
     pub fn has(&self, acl: &Acl, privileges: Privileges, counts: impl Fn(usize) -> bool) -> bool {
-        self.owns(acl)
+        let writes = Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE;
+        self.is_superuser
+            || (self.owns(acl) && !privileges.without(acl.withheld).is_empty())
+            || (privileges.has_any(Privileges::SELECT) && self.inherited.contains(READ_ALL_DATA))
+            || (privileges.has_any(writes) && self.inherited.contains(WRITE_ALL_DATA))
             || acl.grants.iter().any(|granted| {
                 granted.privileges.has_any(privileges)
                     && granted.column.is_none_or(&counts)
@@ -208,9 +226,19 @@ impl Rights {
             })
     }
 
+    /// Whether it has any of these privileges on a schema.
+    pub fn has_on_schema(&self, acl: &Acl, privileges: Privileges) -> bool {
+        let uses_all = || self.inherited.contains(READ_ALL_DATA) || self.inherited.contains(WRITE_ALL_DATA);
+        self.has(acl, privileges, |_| false) || (privileges.has_any(Privileges::USAGE) && uses_all())
+    }
+
     /// 42501 unless it has any of these privileges on the whole of an object.
     pub fn require(&self, acl: &Acl, privileges: Privileges, kind: ObjectKind, name: &str) -> Result<(), Error> {
-        if self.has(acl, privileges, |_| false) { Ok(()) } else { Err(Rights::refusal(kind, name)) }
+        let has = match kind {
+            ObjectKind::Schema => self.has_on_schema(acl, privileges),
+            _ => self.has(acl, privileges, |_| false),
+        };
+        if has { Ok(()) } else { Err(Rights::refusal(kind, name)) }
     }
 
     pub fn refusal(kind: ObjectKind, name: &str) -> Error {
@@ -230,12 +258,14 @@ impl Rights {
 
     /// OID and name of an owner; that of the first superuser for one that is no role here.
     pub fn shown(&self, owner: Option<&str>) -> (u32, &str) {
-        let role = owner.and_then(|owner| self.roles.all.get_key_value(owner));
+        let role = owner.and_then(|owner| {
+            self.roles.all.get_key_value(owner).or_else(|| predefined_roles::ROLES.get_key_value(owner))
+        });
         role.map_or((oids::USER, self.first_superuser()), |(name, role)| (role.oid, name))
     }
 
     pub fn name_of(&self, oid: u32) -> Option<&str> {
-        let role = self.roles.all.iter().find(|(_, role)| role.oid == oid).map(|(name, _)| name.as_str());
+        let role = self.roles.iter().find(|(_, role)| role.oid == oid).map(|(name, _)| name.as_str());
         let role = role.or((oid == oids::DATABASE_OWNER).then_some(oids::DATABASE_OWNER_NAME));
         role.or((oid == oids::USER).then(|| self.first_superuser()))
     }

@@ -151,7 +151,7 @@ impl Acl {
     pub fn initial(kind: ObjectKind, owner: Option<String>) -> Acl {
         match kind {
             ObjectKind::Function | ObjectKind::Procedure => Acl { owner, ..Acl::for_all(Privileges::EXECUTE) },
-            _ => Acl { owner, grants: Vec::new() },
+            _ => Acl::owned_by(owner),
         }
     }
 }

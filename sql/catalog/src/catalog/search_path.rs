@@ -32,6 +32,11 @@ impl SearchPath<'_> {
         names
     }
 
+    /// Whether the setting itself gives `pg_catalog` a position.
+    pub fn lists_built_ins(&self) -> bool {
+        self.listed().iter().any(|name| name == "pg_catalog")
+    }
+
     /// The names in search order. Unless the setting lists them, the temporary schema comes first, then `pg_catalog`.
     pub fn searched(&self, catalog: &Catalog) -> Vec<String> {
         let mut names = self.listed();
@@ -63,7 +68,7 @@ impl SearchPath<'_> {
 
     /// Whether the role has USAGE on a schema. The search skips the others.
     pub fn may_use(&self, schema: &Schema) -> bool {
-        self.rights.has(&schema.acl, Privileges::USAGE, |_| false)
+        self.rights.has_on_schema(&schema.acl, Privileges::USAGE)
     }
 
     /// 42501 if a name is qualified with a schema on which the role lacks USAGE.

@@ -17,7 +17,7 @@ use crate::name_pattern::NamePattern;
 use crate::parse::privileges::Privileges;
 use crate::parse::type_references::{self, Name};
 use crate::row::{read_item, write_item};
-use crate::types::{Field, Type, UserKind, UserType};
+use crate::types::{Extended, Field, Type, UserKind, UserType};
 use crate::value::Value;
 
 /// A user-defined type.
@@ -132,20 +132,36 @@ impl Table {
 /// A type that is not built in, or its array type.
 #[derive(Clone, Copy, Debug)]
 pub struct CatalogType<'c> {
-    /// A user-defined type, a table for its row type, or an extension for the type that it provides.
+    /// A user-defined type, a table for its row type, or an extension for a type that it provides.
     pub object: &'c Object,
     pub is_array: bool,
+    /// For an extension: the one of its types, and the modifier.
+    pub member: Option<(Extended, Option<u32>)>,
 }
 
 impl<'c> CatalogType<'c> {
-    /// The type that an object defines, if it defines one.
+    /// The type that an object other than an extension defines, if it defines one.
     pub fn of(object: &'c Object) -> Option<CatalogType<'c>> {
-        let is_type = match object {
-            Object::Type(_) | Object::Table(_) => true,
-            Object::Extension(extension) => extension.provided_type().is_some(),
-            Object::Schema(_) | Object::Sequence(_) | Object::Routine(_) => false,
-        };
-        is_type.then_some(CatalogType { object, is_array: false })
+        let is_type = matches!(object, Object::Type(_) | Object::Table(_));
+        is_type.then_some(CatalogType { object, is_array: false, member: None })
+    }
+
+    /// All types that an object defines or provides, without their array types.
+    pub fn all_of(object: &'c Object) -> impl Iterator<Item = CatalogType<'c>> {
+        let extension = if let Object::Extension(extension) = object { Some(extension) } else { None };
+        let members = extension.into_iter().flat_map(|extension| extension.provided_types());
+        let provided = members.map(move |kind| CatalogType { object, is_array: false, member: Some((kind, None)) });
+        provided.chain(CatalogType::of(object))
+    }
+
+    /// The same type with an `atttypmod`, which only the types of extensions can have.
+    pub fn with_modifier(self, modifier: i32) -> CatalogType<'c> {
+        CatalogType { member: self.member.map(|(kind, _)| (kind, u32::try_from(modifier).ok())), ..self }
+    }
+
+    /// The name of the type, or of its elements.
+    pub fn name(self) -> &'c str {
+        self.member.map_or(self.object.name(), |(kind, _)| kind.name())
     }
 
     /// Its array type.
@@ -168,8 +184,7 @@ impl<'c> CatalogType<'c> {
         let element = match self.object {
             Object::Type(definition) => definition.value_type(),
             Object::Table(table) => table.row_type(),
-            Object::Extension(extension) => extension.provided_type().unwrap_or(Type::Unknown),
-            Object::Schema(_) | Object::Sequence(_) | Object::Routine(_) => Type::Unknown,
+            _ => self.member.map_or(Type::Unknown, |(kind, modifier)| Type::Extended(kind, modifier)),
         };
         if self.is_array { element.array() } else { element }
     }
@@ -191,13 +206,13 @@ impl<'c> CatalogType<'c> {
 
     /// `pg_type.typname`.
     pub fn internal_name(self) -> String {
-        format!("{}{}", if self.is_array { "_" } else { "" }, self.object.name())
+        format!("{}{}", if self.is_array { "_" } else { "" }, self.name())
     }
 
     /// The name of the type, or of its elements, in stored expressions.
     pub fn stored_name(self) -> String {
         match self.object {
-            Object::Extension(extension) => extension.name.clone(),
+            Object::Extension(_) => self.name().to_owned(),
             object => qualified_name(self.schema_name(), object.name()),
         }
     }
@@ -216,22 +231,21 @@ impl Catalog {
     }
 
     /// The type with this OID, unless it is built in.
-    pub fn type_by_oid(&self, oid: u32) -> Option<CatalogType<'_>> {
-        let of_object = |id: u32| {
-            let found = CatalogType::of(self.object(id)?)?;
-            [found, found.array()].into_iter().find(|ty| ty.oid() == oid)
-        };
+    pub fn type_by_oid<'c>(&'c self, oid: u32) -> Option<CatalogType<'c>> {
+        let matching = |found: CatalogType<'c>| [found, found.array()].into_iter().find(|ty| ty.oid() == oid);
         // Row triggers ask for each row, and the search among the types of extensions is the slower one.
-        of_object(oids::owner_of_type(oid))
-            .or_else(|| of_object(self.extension(Extension::of_type(&Type::from_oid(oid)?)?)?.id))
+        self.object(oids::owner_of_type(oid)).and_then(CatalogType::of).and_then(matching).or_else(|| {
+            let ty = Type::from_oid(oid)?;
+            matching(self.extension_type(ty.element().unwrap_or(&ty).extended()?.name())?)
+        })
     }
 
     /// The type with this name in a schema. Array types are not found.
     pub fn type_in(&self, schema: u32, name: &str) -> Option<CatalogType<'_>> {
         let own = self.types.range((schema, name.to_owned(), 0)..=(schema, name.to_owned(), u32::MAX));
-        let extension = self.extension(name).filter(|it| it.schema.as_ref().is_some_and(|own| own.id == schema));
-        let ids = own.map(|((.., id), ())| *id).chain(self.relation(schema, name).map(|(_, oid)| oid));
-        ids.chain(extension.map(|extension| extension.id)).find_map(|id| CatalogType::of(self.object(id)?))
+        let provided = || self.extension_type(name).filter(|it| it.object.schema().is_some_and(|own| own.id == schema));
+        let mut ids = own.map(|((.., id), ())| *id).chain(self.relation(schema, name).map(|(_, oid)| oid));
+        ids.find_map(|id| CatalogType::of(self.object(id)?)).or_else(provided)
     }
 
     /// The ids of the user-defined types, in any schema, that have a matching name.
@@ -248,8 +262,11 @@ impl Catalog {
         find(name).or_else(|| find(name.strip_prefix('_')?).map(CatalogType::array))
     }
 
-    fn extension_type(&self, name: &str) -> Option<CatalogType<'_>> {
-        CatalogType::of(self.object(self.extension(name)?.id)?)
+    /// The type with this name that an installed extension provides.
+    pub fn extension_type(&self, name: &str) -> Option<CatalogType<'_>> {
+        let kind = Extended::ALL.iter().copied().find(|kind| kind.name() == name)?;
+        let object = self.object(self.extension(kind.extension()?)?.id)?;
+        Some(CatalogType { object, is_array: false, member: Some((kind, None)) })
     }
 
     /// The type that a name in a stored expression means.
@@ -306,13 +323,18 @@ impl Catalog {
                 Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {} does not exist", user.oid))
             })?,
         };
+        let found = match (type_references::modifier_of(ty), found.member) {
+            (None, _) => found,
+            (modifier, Some((kind, _))) => CatalogType { member: Some((kind, modifier)), ..found },
+            _ => return Err(Error::syntax(format!("type modifier is not allowed for type \"{}\"", found.name()))),
+        };
         Ok(Some(if ty.element().is_some() { found.array() } else { found }))
     }
 
     /// Whether a type's name alone means it.
     pub fn type_is_visible(&self, path: &SearchPath<'_>, ty: CatalogType<'_>) -> bool {
-        let name = ty.object.name();
-        let is_built_in = !matches!(ty.object, Object::Extension(_)) && parse_type_name(&quote_ident(name)).is_ok();
+        let name = ty.name();
+        let is_built_in = parse_type_name(&quote_ident(name)).is_ok_and(|it| Extension::of_type(&it).is_none());
         let first = path.effective(self, true).into_iter().find_map(|schema| self.type_or_array_in(&schema, name));
         !is_built_in && first.is_some_and(|first| first.object.id() == ty.object.id())
     }
@@ -320,10 +342,11 @@ impl Catalog {
     /// A type's name as the session would write it.
     pub fn visible_type_name(&self, path: &SearchPath<'_>, ty: CatalogType<'_>) -> String {
         let name = match self.type_is_visible(path, ty) {
-            true => quote_ident(ty.object.name()),
-            false => qualified_name(ty.schema_name(), ty.object.name()),
+            true => quote_ident(ty.name()),
+            false => qualified_name(ty.schema_name(), ty.name()),
         };
-        if ty.is_array { name + "[]" } else { name }
+        let modifier = ty.member.and_then(|(_, modifier)| modifier).map(|modifier| format!("({modifier})"));
+        name + &modifier.unwrap_or_default() + if ty.is_array { "[]" } else { "" }
     }
 
     /// The version of a type in this catalog. DDL limits the depth of composite types.

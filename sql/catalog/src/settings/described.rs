@@ -1,7 +1,7 @@
 //! Settings as `pg_settings` shows them.
 
 use super::View;
-use super::known::{KNOWN, Kind, needs_superuser};
+use super::known::{Kind, all, needs_superuser};
 
 /// A setting with what there is to say about it.
 pub struct Described {
@@ -32,7 +32,7 @@ pub struct Described {
 impl View {
     /// All settings, for `pg_settings`.
     pub fn described(&self) -> Vec<Described> {
-        let known = KNOWN.iter().map(|known| {
+        let known = all().map(|known| {
             let value = self.get(known.name).unwrap_or_default();
             let (kind, bounds, words) = match known.kind {
                 Kind::Bool => ("bool", None, &[][..]),

@@ -49,7 +49,7 @@ pub(super) struct Known {
     pub(super) description: &'static str,
 }
 
-const fn known(name: &'static str, default: &'static str, kind: Kind, description: &'static str) -> Known {
+pub(super) const fn known(name: &'static str, default: &'static str, kind: Kind, description: &'static str) -> Known {
     Known { name, default, kind, reported: false, description }
 }
 
@@ -63,9 +63,9 @@ const MESSAGE_LEVELS: &[&str] = &[
     "panic",
 ];
 pub(super) const SECONDS_MAX: u32 = 32_767;
-const ACCEPTED: &str = "Accepted for compatibility; has no effect.";
+pub(super) const ACCEPTED: &str = "Accepted for compatibility; has no effect.";
 
-/// In the order of SHOW ALL.
+/// The settings of sessions.
 pub(super) static KNOWN: &[Known] = &[
     reported("application_name", "", Kind::Name, "The application's name, for logs and status."),
     known("backslash_quote", "safe_encoding", Kind::Text, ACCEPTED),
@@ -321,7 +321,12 @@ pub fn needs_superuser(name: &str) -> bool {
         .any(|known| known.eq_ignore_ascii_case(name))
 }
 
+/// All settings, in the order of SHOW ALL.
+pub(super) fn all() -> impl Iterator<Item = &'static Known> {
+    KNOWN.iter().chain(super::server::SERVER)
+}
+
 /// The setting of this name, in any case.
 pub(super) fn find(name: &str) -> Option<&'static Known> {
-    KNOWN.iter().find(|known| known.name.eq_ignore_ascii_case(name))
+    all().find(|known| known.name.eq_ignore_ascii_case(name))
 }

@@ -3,7 +3,7 @@
 //! [`resolve_aggregate`] finds one; the executor makes an [`Accumulator`] per group and feeds it. Filters, DISTINCT and the order of
 //! input are the executor's; `count(*)` is `count` without arguments. NULLs are skipped by the accumulators themselves.
 
-pub(super) use definitions::{LEVEL_2, LEVEL_3};
+pub(super) use definitions::{LEVEL_2, LEVEL_3, LEVEL_4};
 
 use super::calls::no_match;
 use super::registry::definition::Implementation;
@@ -78,7 +78,7 @@ impl AggregateSig {
     pub fn merges_exactly(&self) -> bool {
         match (self.name.as_str(), &self.result) {
             // Sums of floating point numbers depend on their order.
-            ("sum" | "avg", Type::Float4 | Type::Float8) => false,
+            ("sum" | "avg", Type::Float4 | Type::Float8 | Type::Extended(..)) => false,
             (name, _) => matches!(
                 name,
                 "count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or" | "every" | "bit_and" | "bit_or"
@@ -91,6 +91,7 @@ impl AggregateSig {
         let argument = self.arguments.first().cloned().unwrap_or(Type::Bool);
         match (self.name.as_str(), &self.result) {
             ("count", _) => vec![Type::Int64],
+            ("sum" | "avg", Type::Extended(..)) => vec![Type::Float8.array(), Type::Int64],
             ("sum", Type::Float4 | Type::Float8) => vec![Type::Float8],
             ("sum", Type::Interval(_)) => vec![Type::INTERVAL],
             ("sum", _) => vec![NUMERIC],
@@ -232,6 +233,34 @@ impl Accumulator for Count {
     fn merge(&mut self, saved: &[Value]) -> Result<(), Error> {
         self.0 += saved[0].as_i64().unwrap_or(0);
         Ok(())
+    }
+}
+
+/// The first value that is not NULL.
+struct FirstValue(Value);
+
+impl Accumulator for FirstValue {
+    fn update(&mut self, arguments: &[Value]) -> Result<(), Error> {
+        if self.0.is_null() {
+            self.0 = arguments[0].clone();
+        }
+        Ok(())
+    }
+
+    fn finish(&self) -> Result<Value, Error> {
+        Ok(self.0.clone())
+    }
+
+    fn memory(&self) -> usize {
+        self.0.memory()
+    }
+
+    fn save(&self) -> Result<Row, Error> {
+        Ok(vec![self.0.clone()])
+    }
+
+    fn merge(&mut self, saved: &[Value]) -> Result<(), Error> {
+        self.update(saved)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Functions and operators on arrays.
 
+pub(super) mod order;
 pub(super) mod search;
 
 use super::FunctionSig;

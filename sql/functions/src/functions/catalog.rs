@@ -94,6 +94,7 @@ fn is_visible(context: Context<'_>, relation: u32) -> bool {
 pub(super) fn index_definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(catalog) = context.catalog() else { return Ok(Value::Null) };
     let Some((table, index)) = catalog.index(oid(&a[0])) else { return Ok(Value::Null) };
+    let index = crate::catalog::Index::as_written(index);
     let index = catalog.with_visible_classes(&index, &context.search_path()?);
     let pretty = is_pretty(a.get(2));
     let show = |text: &str| context.deparse(table, text, None, pretty);

@@ -111,6 +111,16 @@ pub(super) fn timestamp_plus_interval(context: Context<'_>, a: &Value, b: &Value
     }
 }
 
+/// `date_add` and `date_subtract`, in the given time zone or that of the session.
+pub(super) fn shift<const SUBTRACTS: bool>(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::TimestampTz(micros), Value::Interval(interval), zone @ ..] = arguments else {
+        return Err(mismatch("timestamp with time zone", &arguments[0]));
+    };
+    let zone = zone.first().map(zone_argument).transpose()?.map(TimeZone::into_calendar_zone);
+    let interval = if SUBTRACTS { interval.neg()? } else { *interval };
+    interval.add_to_timestamptz(*micros, zone.as_ref().unwrap_or(&context.format().time_zone)).map(Value::TimestampTz)
+}
+
 pub(super) fn timestamp_minus_interval(context: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     timestamp_plus_interval(context, a, &negated(b)?)
 }

@@ -52,4 +52,24 @@ const LEVEL_3: &[&[Definition]] = &[
     super::trigram::DEFINITIONS,
 ];
 
-const LEVEL_4: &[&[Definition]] = &[system::LEVEL_4];
+const LEVEL_4: &[&[Definition]] = &[
+    math::LEVEL_4,
+    strings::LEVEL_4,
+    dates::LEVEL_4,
+    system::LEVEL_4,
+    arrays::LEVEL_4,
+    super::aggregate::LEVEL_4,
+    super::input_checks::DEFINITIONS,
+    super::json::LEVEL_4,
+    super::server::DEFINITIONS,
+    super::uuids::DEFINITIONS,
+    super::fuzzy_match::DEFINITIONS,
+    super::ltree::DEFINITIONS,
+    super::unaccent::DEFINITIONS,
+    super::vectors::VECTOR,
+    super::vectors::HALFVEC,
+    super::vectors::SPARSEVEC,
+    super::vectors::DENSE_VECTOR,
+    super::vectors::DENSE_HALFVEC,
+    super::vectors::OTHERS,
+];

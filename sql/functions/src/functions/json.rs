@@ -15,6 +15,11 @@ use crate::error::{Error, SqlState};
 use crate::extended::json::{Jsonb, Node};
 use crate::value::{Value, mismatch};
 
+pub(super) const LEVEL_4: &[Definition] = &[
+    collecting("json_agg_strict(anyelement) -> json", construct::aggregate_without_nulls).stable(),
+    collecting("jsonb_agg_strict(anyelement) -> jsonb", construct::aggregate_without_nulls).stable(),
+];
+
 /// Declares each operator together with the function that PostgreSQL has behind it, followed by other definitions.
 macro_rules! definitions {
     ($($operator:literal, $function:literal => $eval:path;)* [$($other:expr,)*]) => {

@@ -223,6 +223,27 @@ pub(super) fn random(context: Context<'_>, _: &[Value]) -> Result {
     Ok(Value::Float8(context.random()))
 }
 
+pub(super) fn random_between(context: Context<'_>, arguments: &[Value]) -> Result {
+    let (low, high) = (super::strings::int(&arguments[0])?, super::strings::int(&arguments[1])?);
+    if low > high {
+        let message = "lower bound must be less than or equal to upper bound";
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    // With 96 random bits, the bias of the remainder is negligible.
+    let bits = (0..3).fold(0, |bits, _| bits << 32 | (context.random() * 4_294_967_296.0) as u128);
+    let number = low.wrapping_add_unsigned((bits % (u128::from(high.abs_diff(low)) + 1)) as u64);
+    Ok(if let Value::Int32(_) = arguments[0] { Value::Int32(number as i32) } else { Value::Int64(number) })
+}
+
+/// The Box-Muller transform.
+pub(super) fn random_normal(context: Context<'_>, arguments: &[Value]) -> Result {
+    let [Value::Float8(mean), Value::Float8(deviation)] = arguments else {
+        return Err(crate::value::mismatch("double precision", &arguments[0]));
+    };
+    let radius = (-2.0 * (1.0 - context.random()).ln()).sqrt();
+    Ok(Value::Float8(mean + deviation * radius * (std::f64::consts::TAU * context.random()).sin()))
+}
+
 fn trigonometric(arguments: &[Value], f: fn(f64) -> f64) -> Result {
     let x = float(&arguments[0])?;
     if x.is_infinite() {

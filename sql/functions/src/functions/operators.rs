@@ -114,6 +114,13 @@ pub fn resolve_binary(op: BinaryOp, left: &Type, right: &Type) -> Result<BinaryF
     Ok(found)
 }
 
+/// The OID in `pg_operator` of the binary operator for operands of these types.
+pub fn operator_oid(op: BinaryOp, left: &Type, right: &Type) -> Option<u32> {
+    let (procedure, _) = find_operator(if op.is_comparison() { "=" } else { op.symbol() }, left, right).ok()?;
+    let wanted = (op.symbol(), procedure.parameters.first()?.ty.oid(), procedure.parameters.last()?.ty.oid());
+    super::listed_operators().iter().find(|it| (it.name, it.left, it.right) == wanted).map(super::ListedOperator::oid)
+}
+
 /// The declaration, and the types of its left operand, right operand and result.
 fn find_operator(symbol: &str, left: &Type, right: &Type) -> Result<(&'static Procedure, [Type; 3]), NoMatch> {
     // An untyped literal is first assumed to have the type of the other operand.

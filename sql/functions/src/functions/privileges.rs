@@ -40,7 +40,10 @@ fn has(
     list: &Value,
     counts: impl Fn(usize) -> bool,
 ) -> Result<Option<bool>, Error> {
-    has_among(rights, acl, kind.privileges(), list, counts)
+    has_among(rights, acl, kind.privileges(), list, |privilege| match kind {
+        ObjectKind::Schema => rights.has_on_schema(acl, privilege),
+        _ => rights.has(acl, privilege, &counts),
+    })
 }
 
 /// As [`has`], for an object that can have the `valid` privileges.
@@ -49,7 +52,7 @@ fn has_among(
     acl: &Acl,
     valid: Privileges,
     list: &Value,
-    counts: impl Fn(usize) -> bool,
+    holds: impl Fn(Privileges) -> bool,
 ) -> Result<Option<bool>, Error> {
     let mut has_any = false;
     for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_uppercase()) {
@@ -58,7 +61,7 @@ fn has_among(
         let unknown =
             || Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{word}\""));
         let privilege = privilege.ok_or_else(unknown)?;
-        has_any |= if to_grant.is_some() { rights.owns(acl) } else { rights.has(acl, privilege, &counts) };
+        has_any |= if to_grant.is_some() { rights.owns(acl) } else { holds(privilege) };
     }
     Ok(Some(has_any))
 }
@@ -152,7 +155,7 @@ pub(super) fn on_language(context: Context<'_>, a: &[Value]) -> Result<Value, Er
     ask(context, a, |rights, _, [language, list]| {
         let known = [(oids::INTERNAL, "internal"), (Language::Sql.oid(), "sql"), (Language::Plpgsql.oid(), "plpgsql")];
         let exists = is_among("language", &known, language)?;
-        Ok(has_among(rights, &Acl::for_all(Privileges::USAGE), Privileges::USAGE, list, |_| false)?.filter(|_| exists))
+        Ok(has_among(rights, &Acl::for_all(Privileges::USAGE), Privileges::USAGE, list, |_| true)?.filter(|_| exists))
     })
 }
 
@@ -181,10 +184,7 @@ pub(super) fn of_role(context: Context<'_>, a: &[Value]) -> Result<Value, Error>
         let holds = |word: &str| match word.trim() {
             "MEMBER" => above.contains(role),
             "USAGE" => rights.inherited.contains(role),
-            word => {
-                word.ends_with(" OPTION")
-                    && above.iter().any(|own| rights.roles.all[own].member_of.get(role) == Some(&true))
-            }
+            word => word.ends_with(" OPTION") && rights.roles.administers(&rights.user, role),
         };
         Ok(Some(list.split(',').any(holds)))
     })

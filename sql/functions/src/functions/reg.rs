@@ -64,6 +64,8 @@ const HANDLERS: &[&str] = &[
     "ginhandler",
     "gisthandler",
     "hashhandler",
+    "hnswhandler",
+    "ivfflathandler",
     "spghandler",
 ];
 
@@ -79,7 +81,7 @@ pub fn io_function(ty: &Type, suffix: &str) -> String {
     // The oldest types have no underscore in these names.
     let is_joined = ty.is_integer()
         || name.starts_with("reg")
-        || name.ends_with("vector")
+        || (name.ends_with("vector") && name != "vector")
         || name.starts_with("float")
         || matches!(
             &name[..],
@@ -178,6 +180,7 @@ pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<
     Ok(match (kind, procedure_by_oid(oid)) {
         (Extended::Regnamespace, _) => context.catalog().and_then(|catalog| catalog.schema_name(oid)).map(quote_ident),
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
+        (Extended::Regdictionary, _) if oid == super::unaccent::DICTIONARY => super::unaccent::dictionary_name(context),
         (Extended::Regdictionary, _) => super::dictionaries().find(|it| it.0 == oid).map(|(_, name, _)| name),
         (Extended::Regoperator, _) => {
             listed_operators().iter().find(|it| it.oid() == oid).map(|it| operator_signature(context, it))
@@ -208,6 +211,9 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
         (_, Some(Extended::Regnamespace)) => {
             let name = unquoted(written);
             context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| no_schema(&name))?
+        }
+        (_, Some(Extended::Regdictionary)) if super::unaccent::is_dictionary(context, &unquoted(written)) => {
+            super::unaccent::DICTIONARY
         }
         (_, Some(Extended::Regdictionary)) => super::text_search_objects::dictionary_oid(&unquoted(written))?,
         (_, Some(Extended::Regoperator)) => operator_oid(context, written)?,
@@ -269,8 +275,11 @@ pub(super) fn function_oid(context: Context<'_>, written: &str, with_types: bool
     let has_types = |procedure: &&Procedure| {
         types.as_ref().is_none_or(|types| procedure.parameters.iter().map(|p| p.ty.oid()).eq(types.iter().copied()))
     };
-    let built_in = overloads(&name).iter().filter(is_in_schema).filter(has_types).map(Procedure::oid);
-    match built_in.chain(routines.map(|routine| routine.id)).collect::<Vec<_>>()[..] {
+    let routines = Vec::from_iter(routines.map(|routine| routine.id));
+    let is_hidden =
+        |procedure: &Procedure| !routines.is_empty() && procedure.yields_to_routines() && !path.lists_built_ins();
+    let built_in = overloads(&name).iter().filter(is_in_schema).filter(has_types).filter(|it| !is_hidden(it));
+    match built_in.map(Procedure::oid).chain(routines.iter().copied()).collect::<Vec<_>>()[..] {
         [only] => Ok(only),
         [first, ..] if with_types => Ok(first),
         [] if is_built_in && is_support_function(&name, types.as_deref()) => Ok(oids::function(name.as_bytes())),

@@ -30,8 +30,9 @@ pub fn format_type(oid: u32, modifier: Option<i32>) -> String {
 
 pub(super) fn format_type_function(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(oid) = a[0].as_i64() else { return Ok(Value::Null) };
-    if let Some(name) = super::user_type_name(context, oid as u32) {
-        return Ok(name.into());
+    if let Some((catalog, found)) = context.catalog().and_then(|it| Some((it, it.type_by_oid(oid as u32)?))) {
+        let found = found.with_modifier(a[1].as_i64().map_or(-1, |modifier| modifier as i32));
+        return Ok(catalog.visible_type_name(&context.search_path()?, found).into());
     }
     Ok(Value::text(format_type(oid as u32, a[1].as_i64().map(|modifier| modifier as i32))))
 }

@@ -136,6 +136,8 @@ impl Reader<'_> {
             AlterOperation::SetUnlogged(is_unlogged)
         } else if let Some(options) = self.parameter_action()? {
             AlterOperation::SetOptions(options)
+        } else if self.words(&["CLUSTER", "ON"]) {
+            AlterOperation::ClusterOn(self.identifier()?)
         } else if self.storage_action()? {
             AlterOperation::Ignored { column: None }
         } else {

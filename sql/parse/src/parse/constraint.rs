@@ -89,8 +89,8 @@ impl Reader<'_> {
         let name = self.constraint_name()?;
         if self.word("EXCLUDE") {
             if self.sees("USING") || self.sees_parenthesis() {
-                let hint = "Check for conflicting rows with a query in the same SERIALIZABLE transaction.";
-                return Err(Error::unsupported("EXCLUDE", hint).into());
+                let rule = self.exclusion()?;
+                return self.with_attributes(name, rule).map(Some);
             }
             self.parser.prev_token();
         }
@@ -110,21 +110,14 @@ impl Reader<'_> {
         let at_column = column.is_some();
         let columns = |reader: &mut Self| column.map_or_else(|| reader.names_in_parentheses(), Ok);
         Ok(Some(if self.words(&["PRIMARY", "KEY"]) {
-            if self.sees("USING") {
-                let hint = "Use PRIMARY KEY (columns). Rows are stored by primary key, so it needs no separate index.";
-                return Err(Error::unsupported("PRIMARY KEY USING INDEX", hint).into());
+            if !at_column && self.words(&["USING", "INDEX"]) {
+                return Ok(Some(Rule::PrimaryKeyUsingIndex(self.identifier()?)));
             }
             let columns =
                 if at_column { columns(self)? } else { self.in_parentheses(|reader| reader.list(Self::key_column))? };
-            if self.sees("INCLUDE") {
-                return Err(Error::unsupported(
-                    "INCLUDE for a primary key",
-                    "Omit INCLUDE. Rows are stored by primary key, so it already covers every column.",
-                )
-                .into());
-            }
+            let include = self.include()?;
             self.constraint_storage()?;
-            Rule::PrimaryKey(columns)
+            Rule::PrimaryKey { columns, include }
         } else if !at_column && self.words(&["UNIQUE", "USING", "INDEX"]) {
             Rule::UniqueUsingIndex(self.identifier()?)
         } else if self.word("UNIQUE") {
@@ -196,12 +189,17 @@ impl Reader<'_> {
         let timing = self.timing()?;
         let valid = !(not_valid || self.words(&["NOT", "VALID"]));
         let (feature, hint) = match (&rule, timing != Timing::NotDeferrable, valid) {
-            (Rule::PrimaryKey(_), true, _) => ("a DEFERRABLE primary key", "Use NOT NULL and UNIQUE ... DEFERRABLE."),
+            (Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_), true, _) => {
+                ("a DEFERRABLE primary key", "Use NOT NULL and UNIQUE ... DEFERRABLE.")
+            }
             (Rule::UniqueUsingIndex(_), true, _) => ("DEFERRABLE with USING INDEX", "Name the columns."),
             (Rule::Check(_), true, _) => ("a DEFERRABLE check constraint", "Leave DEFERRABLE out."),
-            (Rule::PrimaryKey(_) | Rule::Unique(_) | Rule::UniqueUsingIndex(_), _, false) => {
-                ("NOT VALID on a primary key or unique constraint", "Leave it out.")
-            }
+            (Rule::Exclude(..), _, false) => ("NOT VALID on an exclusion constraint", "Leave it out."),
+            (
+                Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) | Rule::Unique(_) | Rule::UniqueUsingIndex(_),
+                _,
+                false,
+            ) => ("NOT VALID on a primary key or unique constraint", "Leave it out."),
             _ => return Ok(ConstraintDefinition { name, rule, timing, valid }),
         };
         Err(Error::unsupported(feature, hint).into())

@@ -1,6 +1,7 @@
 //! Statements that change the catalog, as they were written. Expressions are the text that the catalog keeps ([`super::stored`]).
 
 mod comment;
+mod hints;
 mod index_method;
 mod partition;
 mod policy;
@@ -87,6 +88,11 @@ pub enum Change {
         cascade: bool,
     },
     Reindex(TableName),
+    /// A statement that only tunes PostgreSQL, such as CLUSTER. The table that it names must exist.
+    Hint {
+        feature: &'static str,
+        table: Option<TableName>,
+    },
     /// Of all tables if none is named.
     /// Each table with the columns named for it.
     Analyze(Vec<(TableName, Vec<String>)>),
@@ -290,9 +296,15 @@ pub struct ConstraintDefinition {
 
 #[derive(Clone, Debug)]
 pub enum Rule {
-    PrimaryKey(Names),
+    PrimaryKey {
+        columns: Names,
+        include: Names,
+    },
+    PrimaryKeyUsingIndex(String),
     Unique(IndexDefinition),
     UniqueUsingIndex(String),
+    /// With the operator of each key.
+    Exclude(IndexDefinition, Vec<String>),
     Check(String),
     ForeignKey(ForeignKeyDefinition),
 }
@@ -410,6 +422,8 @@ pub enum AlterOperation {
     SetOptions(Vec<(String, Option<String>)>),
     /// `ALTER COLUMN … SET (…)`, or `RESET (…)` for the options without a value.
     SetColumnOptions(String, Vec<(String, Option<String>)>),
+    /// CLUSTER ON, with the name of the index. It has no effect.
+    ClusterOn(String),
     /// A storage option, which has no effect. The column that it names must exist.
     Ignored {
         column: Option<String>,

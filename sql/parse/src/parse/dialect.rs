@@ -47,6 +47,36 @@ pub(super) fn unreserve_names(tokens: &mut [TokenWithSpan]) {
     }
 }
 
+/// Makes ordinary operators of those that the library splits, such as `<+>` and `?@>`, and of `<=>`, which it ranks as
+/// a comparison.
+pub(super) fn repair_operators(tokens: &mut Vec<TokenWithSpan>) {
+    let mut has_joined = false;
+    for at in 0..tokens.len() {
+        match &mut tokens[at..] {
+            [only, ..] if only.token == Token::Spaceship => only.token = Token::CustomBinaryOperator("<=>".to_owned()),
+            [first, second, third, ..]
+                if (&first.token, &second.token, &third.token) == (&Token::Lt, &Token::Plus, &Token::Gt)
+                    && (first.span.end, second.span.end) == (second.span.start, third.span.start) =>
+            {
+                (first.token, first.span.end) = (Token::CustomBinaryOperator("<+>".to_owned()), third.span.end);
+                (second.token, third.token, has_joined) = (Token::EOF, Token::EOF, true);
+            }
+            [first, second, ..]
+                if first.token == Token::Question
+                    && matches!(second.token, Token::AtArrow | Token::ArrowAt | Token::AtSign | Token::Tilde)
+                    && first.span.end == second.span.start =>
+            {
+                (first.token, first.span.end) = (Token::CustomBinaryOperator(format!("?{second}")), second.span.end);
+                (second.token, has_joined) = (Token::EOF, true);
+            }
+            _ => {}
+        }
+    }
+    if has_joined {
+        tokens.retain(|token| token.token != Token::EOF);
+    }
+}
+
 /// Whether PostgreSQL lets the word name a column or a table.
 fn is_name(token: &TokenWithSpan) -> bool {
     matches!(&token.token, Token::Word(word) if keywords::can_name_a_table(&word.value))
@@ -374,6 +404,10 @@ impl Dialect for QuorateDialect {
             // The one error behind which nothing else is tried.
             None => return Some(Err(ParserError::RecursionLimitExceeded)),
         }
+        // The library would read `path @ q` as the name of a type before a placeholder.
+        if parser.peek_nth_token_ref(1).token == Token::AtSign && is_name(parser.peek_token_ref()) {
+            return Some(parser.parse_identifier().map(Expr::Identifier));
+        }
         // `LIKE ALL (` is the call of a function to the library, and `ANY (VALUES` of another.
         if is_behind_any(parser) && begins_query(parser) {
             return Some(parser.parse_query().map(Expr::Subquery));
@@ -428,7 +462,15 @@ impl Dialect for QuorateDialect {
     }
 
     /// The library takes an IN list that begins with a subquery for that subquery.
-    fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _: u8) -> Option<Result<Expr, ParserError>> {
+    fn parse_infix(&self, parser: &mut Parser, expr: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+        if parser.consume_token(&Token::AtSign) {
+            let (left, op) = (Box::new(expr.deep_copy()), BinaryOperator::Custom("@".to_owned()));
+            return Some(parser.parse_subexpr(precedence).map(|right| Expr::BinaryOp {
+                left,
+                op,
+                right: Box::new(right),
+            }));
+        }
         if is_isnull(parser.peek_token_ref()) {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(expr.deep_copy()))));
@@ -459,6 +501,9 @@ impl Dialect for QuorateDialect {
         }
         if is_isnull(parser.peek_token_ref()) {
             return Some(Ok(self.prec_value(Precedence::Is)));
+        }
+        if parser.peek_token_ref().token == Token::AtSign {
+            return Some(Ok(self.prec_value(Precedence::PgOther)));
         }
         self.postgresql.get_next_precedence(parser)
     }

@@ -3,7 +3,9 @@
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::ddl::{AccessMethod, Change, Ddl, IndexDefinition, IndexElement, IndexMethod, Indexed, Names, option_list};
+use super::ddl::{
+    AccessMethod, Change, Ddl, IndexDefinition, IndexElement, IndexMethod, Indexed, Names, Rule, option_list,
+};
 use super::{Reader, Stop, fold, stored};
 use crate::error::{Error, SqlState};
 
@@ -36,6 +38,36 @@ impl Reader<'_> {
         })
     }
 
+    /// The rest of a constraint that begins with EXCLUDE.
+    pub(super) fn exclusion(&mut self) -> Result<Rule, Stop> {
+        let kind = if self.word("USING") { self.index_method()? } else { AccessMethod::Btree };
+        let element = |reader: &mut Self| Ok((reader.index_element()?, reader.exclusion_operator()?));
+        let (keys, operators) = self.in_parentheses(|reader| reader.list(element))?.into_iter().unzip();
+        let include = self.include()?;
+        let method = IndexMethod { kind, options: self.index_parameters(kind)? };
+        self.tablespace(&["USING", "INDEX", "TABLESPACE"])?;
+        let predicate = self.word("WHERE").then(|| self.in_parentheses(Self::stored_expression)).transpose()?;
+        Ok(Rule::Exclude(IndexDefinition { method, keys, include, predicate, ..Default::default() }, operators))
+    }
+
+    /// `WITH op` or `WITH OPERATOR(schema.op)`
+    fn exclusion_operator(&mut self) -> Result<String, Stop> {
+        let symbol = |reader: &mut Self| {
+            if reader.parser.peek_nth_token_ref(1).token == Token::Period {
+                reader.identifier()?;
+                reader.parser.next_token();
+            }
+            let symbol = reader.parser.peek_token_ref().token.to_string();
+            if !symbol.chars().all(|character| "+-*/<>=~!@#%^&|`?".contains(character)) {
+                return reader.unexpected();
+            }
+            reader.parser.next_token();
+            Ok(symbol)
+        };
+        self.expect_word("WITH")?;
+        if self.word("OPERATOR") { self.in_parentheses(symbol) } else { symbol(self) }
+    }
+
     fn index_method(&mut self) -> Result<AccessMethod, Stop> {
         let name = self.identifier()?;
         AccessMethod::ALL.into_iter().find(|method| method.name() == name).ok_or_else(|| {
@@ -54,6 +86,8 @@ impl Reader<'_> {
             AccessMethod::Gin => &["fastupdate", "gin_pending_list_limit"],
             AccessMethod::SpGist => &["fillfactor"],
             AccessMethod::Brin => &["autosummarize", "pages_per_range"],
+            AccessMethod::Hnsw => &["ef_construction", "m"],
+            AccessMethod::IvfFlat => &["lists"],
         };
         if self.word("WITH") { self.index_options(known) } else { Ok(Vec::new()) }
     }
@@ -97,7 +131,7 @@ impl Reader<'_> {
                 .into());
         }
         let has_class = matches!(self.parser.peek_token_ref().token, Token::Word(_))
-            && !["ASC", "DESC", "NULLS"].iter().any(|word| self.sees(word));
+            && !["ASC", "DESC", "NULLS", "WITH"].iter().any(|word| self.sees(word));
         let mut class = has_class.then(|| self.table_name()).transpose()?.map(|class| class.name);
         if let Some(class) = class.as_mut().filter(|_| self.sees_parenthesis()) {
             *class = format!("{class} {}", option_list(&self.index_options(CLASS_OPTIONS)?));

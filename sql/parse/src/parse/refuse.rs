@@ -11,7 +11,6 @@ const NO_HINT: &str = "";
 
 /// First words, the feature's name, and the hint. The first match counts.
 const REFUSED: &[(&[&str], &str, &str)] = &[
-    (&["CLUSTER"], "CLUSTER", "Each replica set already stores its rows in primary key order."),
     (&["CREATE", "FOREIGN", "DATA"], "CREATE FOREIGN DATA WRAPPER", NO_HINT),
     (&["CREATE", "FOREIGN"], "CREATE FOREIGN TABLE", NO_HINT),
     (&["ALTER", "GROUP"], "ALTER GROUP", "Use GRANT and REVOKE."),
@@ -24,7 +23,6 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "PROCEDURAL"], "CREATE LANGUAGE", "Use sql or plpgsql."),
     (&["CREATE", "PUBLICATION"], "CREATE PUBLICATION", NO_HINT),
     (&["CREATE", "SUBSCRIPTION"], "CREATE SUBSCRIPTION", NO_HINT),
-    (&["CREATE", "STATISTICS"], "CREATE STATISTICS", NO_HINT),
     (&["CREATE", "AGGREGATE"], "CREATE AGGREGATE", NO_HINT),
     (&["CREATE", "CAST"], "CREATE CAST", NO_HINT),
     (&["CREATE", "OPERATOR"], "CREATE OPERATOR", NO_HINT),

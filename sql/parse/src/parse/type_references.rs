@@ -14,13 +14,13 @@ use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::types::{Extended, Type, UserKind, UserType};
 
-fn reference(oid: u32, schema: String, name: String) -> Type {
-    Type::User(Arc::new(UserType { oid, array_oid: 0, schema, name, kind: UserKind::Enum(Vec::new()) }))
+fn reference(oid: u32, schema: String, name: String, modifier: u32) -> Type {
+    Type::User(Arc::new(UserType { oid, array_oid: modifier, schema, name, kind: UserKind::Enum(Vec::new()) }))
 }
 
 /// A reference to the type with this OID.
 pub fn by_oid(oid: u32) -> Type {
-    reference(oid, String::new(), String::new())
+    reference(oid, String::new(), String::new(), 0)
 }
 
 /// The schema, if one was written, and the name of a reference by name or of an array of one.
@@ -29,6 +29,22 @@ pub fn name_of(ty: &Type) -> Option<(Option<&str>, &str)> {
         Type::User(user) if user.oid == 0 => Some(((!user.schema.is_empty()).then_some(&user.schema), &user.name)),
         _ => None,
     }
+}
+
+/// The modifier of a reference by name, such as the 3 of `vector(3)`. It takes the place of the array type's OID.
+pub fn modifier_of(ty: &Type) -> Option<u32> {
+    match ty.element().unwrap_or(ty) {
+        Type::User(user) if user.oid == 0 => Some(user.array_oid).filter(|modifier| *modifier > 0),
+        _ => None,
+    }
+}
+
+/// The modifier of an extension's type, if `name` is that of one which takes a modifier.
+fn extension_modifier(name: &ast::ObjectName, modifiers: &[ast::TypeModifier]) -> Option<Result<u32, Error>> {
+    let last = fold(name.0.last()?.as_ident()?);
+    Extended::ALL.iter().find(|kind| kind.name() == last)?.max_dimensions()?;
+    let modifiers: Vec<i64> = modifiers.iter().map(|it| it.to_string().parse().ok()).collect::<Option<_>>()?;
+    Some(Type::from_name(&last, &modifiers).map(|ty| ty.modifier().cast_unsigned()))
 }
 
 fn element_mut(mut written: &mut DataType) -> &mut DataType {
@@ -70,8 +86,14 @@ pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
         Err(error) if error.code == SqlState::UNDEFINED_OBJECT => {}
         other => return other,
     }
+    let modifier = match element(written) {
+        DataType::Custom(name, modifiers) if !modifiers.is_empty() => {
+            extension_modifier(name, modifiers).transpose()?
+        }
+        _ => None,
+    };
     let mut parts = match element(written) {
-        DataType::Custom(name, modifiers) if modifiers.is_empty() => {
+        DataType::Custom(name, modifiers) if modifiers.is_empty() || modifier.is_some() => {
             name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect()
         }
         // The library takes some names for types of other dialects.
@@ -83,7 +105,7 @@ pub fn type_or_reference(written: &DataType) -> Result<Type, Error> {
     let is_array =
         matches!(written, DataType::Array(ArrayElemTypeDef::SquareBracket(..) | ArrayElemTypeDef::Qualified(..)));
     let name = parts.pop().unwrap_or_default();
-    let ty = reference(0, parts.pop().unwrap_or_default(), name);
+    let ty = reference(0, parts.pop().unwrap_or_default(), name, modifier.unwrap_or(0));
     Ok(if is_array { ty.array() } else { ty })
 }
 
@@ -111,7 +133,10 @@ fn with_names_replaced(text: &str, replacement: &mut dyn FnMut(Name<'_>) -> Opti
                 && let Some((schema, name)) = name_of(&ty)
                 && let Some(new) = replacement(Name { is_function: false, schema, name })
             {
-                *element_mut(data_type) = DataType::Custom(vec![ast::Ident::new(new)].into(), Vec::new());
+                let element = element_mut(data_type);
+                let modifiers =
+                    if let DataType::Custom(_, modifiers) = element { std::mem::take(modifiers) } else { Vec::new() };
+                *element = DataType::Custom(vec![ast::Ident::new(new)].into(), modifiers);
                 has_changed = true;
             }
         }

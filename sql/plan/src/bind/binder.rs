@@ -121,6 +121,8 @@ pub struct Binder<'a> {
     pub(crate) signals: bool,
     /// Whether a built-in function with side effects has been bound.
     pub(crate) has_side_effect_call: bool,
+    /// A subquery is being bound for one column of a row comparison.
+    pub(crate) is_in_compared_subquery: bool,
     /// The slots that are lazy only because of such a function.
     pub(crate) side_effect_slots: Vec<usize>,
     /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
@@ -196,6 +198,7 @@ impl<'a> Binder<'a> {
             may_wait: false,
             signals: false,
             has_side_effect_call: false,
+            is_in_compared_subquery: false,
             side_effect_slots: Vec::new(),
             only_reads: false,
             has_lazy_subquery: false,

@@ -122,10 +122,7 @@ impl Need {
         let acl = match present.table_by_id(table.id) {
             Some(table) => &table.acl,
             None => {
-                of_dropped = Acl {
-                    owner: table.acl.owner.clone().filter(|_| rights.owns(&present.acl().database)),
-                    grants: Vec::new(),
-                };
+                of_dropped = Acl::owned_by(table.acl.owner.clone().filter(|_| rights.owns(&present.acl().database)));
                 &of_dropped
             }
         };

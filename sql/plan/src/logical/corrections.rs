@@ -19,7 +19,7 @@ use crate::catalog::Table;
 use crate::corrections::{Correction, Semantics};
 use crate::format::{FormatSettings, decode_text};
 use crate::functions::{BinaryOp, FunctionSig, UnaryOp};
-use crate::types::{Category, NUMERIC_MAX_DIGITS, Type};
+use crate::types::{Category, Extended, NUMERIC_MAX_DIGITS, Type};
 use crate::value::{TimeZone, Value};
 
 /// The bound for a number of which nothing is known.
@@ -104,7 +104,8 @@ impl<'a> Analysis<'a> {
             }),
             _ => true,
         };
-        is_affected.then_some(Correction::ZoneAbbreviations)
+        let has_abbreviations = self.old.includes(Correction::ZoneAbbreviations);
+        is_affected.then_some(if has_abbreviations { Correction::TimeZoneRules } else { Correction::ZoneAbbreviations })
     }
 
     fn of_cast(&self, from: &Type, to: &Type, operand: &Expr) -> Option<Correction> {
@@ -119,6 +120,10 @@ impl<'a> Analysis<'a> {
         let is_affected = is_text(source)
             && matches!(target.category(), Category::DateTime | Category::Timespan)
             && !matches!(operand, Expr::Constant(Value::Text(text)) if is_read_alike(text, to, self.old));
+        if self.old.includes(Correction::DateTimeInput) {
+            let applies_zone = matches!(target, Type::TimestampTz(_) | Type::Extended(Extended::TimeTz, _));
+            return (is_affected && applies_zone).then_some(Correction::TimeZoneRules);
+        }
         is_affected.then_some(Correction::DateTimeInput)
     }
 

@@ -4,6 +4,7 @@
 //! that are no result columns follow the visible ones in the output. Whatever does not fit these stages is a tree of
 //! [`Node`]s, whose leaves are such queries again.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::conditions::{conjunction, null};
@@ -15,6 +16,7 @@ use crate::answer::Column;
 use crate::catalog::Table;
 use crate::storage::{Past, RowLock};
 use crate::types::Type;
+use crate::value::Value;
 use crate::virtual_tables::VirtualTable;
 
 /// A query whose names and types are resolved.
@@ -262,8 +264,27 @@ pub struct SortKey {
 }
 
 impl SortKey {
+    /// The order of two values of its column.
+    #[inline]
+    pub fn compare(&self, a: &Value, b: &Value) -> Ordering {
+        compare_values(a, b, self.descending, self.nulls_first)
+    }
+
     /// ASC NULLS LAST.
     pub fn ascending(place: usize) -> SortKey {
         SortKey { place, descending: false, nulls_first: false }
+    }
+}
+
+/// The order of two values under DESC and NULLS FIRST.
+#[inline]
+pub fn compare_values(a: &Value, b: &Value, descending: bool, nulls_first: bool) -> Ordering {
+    let null = if nulls_first { Ordering::Less } else { Ordering::Greater };
+    match (a.is_null(), b.is_null()) {
+        (true, true) => Ordering::Equal,
+        (true, false) => null,
+        (false, true) => null.reverse(),
+        (false, false) if descending => b.cmp(a),
+        (false, false) => a.cmp(b),
     }
 }

@@ -52,6 +52,15 @@ pub enum Path {
 }
 
 impl Path {
+    /// The indexes that it reads.
+    pub fn index_paths(&self) -> &[IndexPath] {
+        match self {
+            Path::Index(path) => std::slice::from_ref(path),
+            Path::Union(paths) => paths,
+            Path::Keys(_) | Path::Range(_) => &[],
+        }
+    }
+
     /// Whether it reads every row of the table.
     pub fn is_full_scan(&self) -> bool {
         matches!(self, Path::Range(range) if range.prefix.is_empty() && range.lower.is_none() && range.upper.is_none())

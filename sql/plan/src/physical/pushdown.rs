@@ -26,6 +26,8 @@ pub struct Pushdown {
     pub conditions: usize,
     /// Grouping and the beginning of the aggregates; then no rows come.
     pub groups: bool,
+    /// Each page may return only its first rows by ORDER BY.
+    pub top_n: bool,
     /// The places of the columns that come, in order.
     pub places: Vec<usize>,
 }
@@ -65,7 +67,8 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
 pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
     let pushdown = possible_pushdown(plan, replicas, fixed)?;
-    (pushdown.groups || pushdown.conditions > 0 || is_narrow(access, &pushdown.places)).then_some(pushdown)
+    let saves_rows = pushdown.groups || pushdown.conditions > 0 || (pushdown.top_n && access.path.is_full_scan());
+    (saves_rows || is_narrow(access, &pushdown.places)).then_some(pushdown)
 }
 
 /// The same, even if it saves nothing by itself.
@@ -103,8 +106,14 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_
             }
         }
     }
-    let places = (0..used.len()).filter(|place| used[*place]).collect();
-    Some(Pushdown { conditions: pushed, groups, places })
+    let places = Vec::from_iter((0..used.len()).filter(|place| used[*place]));
+    let top_n = replicas == Semantics::CURRENT
+        && pushed == all.len()
+        && (plan.grouping.is_none() && !plan.distinct && !plan.order_by.is_empty())
+        && !(access.ordered || access.reverse || places.is_empty())
+        && plan.limit.as_ref().is_some_and(is_fixed)
+        && plan.order_by.iter().all(|key| portable::travels(&plan.output[key.place], Takes::Nothing));
+    Some(Pushdown { conditions: pushed, groups, top_n, places })
 }
 
 fn note(expr: &Expr, used: &mut [bool]) {

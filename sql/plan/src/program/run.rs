@@ -6,6 +6,7 @@ use super::columns::{Columns, CurrentRow, Decoded};
 use super::grouping::Groups;
 use super::kernel::{Compiler, Miss, Predicate};
 use super::key_filter::ColumnFilter;
+use super::top_n::TopN;
 use super::wire::{Raw, put, take};
 use super::{Output, Wire};
 use crate::context::EvalContext;
@@ -15,6 +16,7 @@ use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::logical::conditions::conjuncts;
 use crate::logical::expression::{Expr, Scope};
+use crate::logical::query::SortKey;
 use crate::row::RowCodec;
 use crate::value::{Row, Value};
 
@@ -55,6 +57,7 @@ struct Condition {
 enum Work {
     Rows { places: Vec<usize>, columns: Columns, keyed: bool, out: Vec<u8>, scratch: Vec<u8> },
     Groups(Box<Groups>),
+    TopN(Box<TopN>),
 }
 
 impl Filter {
@@ -116,6 +119,12 @@ impl Runner {
             Output::Rows { places, keyed } => {
                 let columns = decoded.add(&places.iter().copied().map(Expr::Column).collect::<Vec<_>>())?;
                 Work::Rows { places, columns, keyed, out: Vec::new(), scratch: Vec::new() }
+            }
+            Output::TopN { places, keys, count } => {
+                let keys = keys.into_iter().enumerate().map(|(place, (form, descending, nulls_first))| {
+                    Ok((form.expr()?, SortKey { place, descending, nulls_first }))
+                });
+                Work::TopN(Box::new(TopN::new(keys.collect::<Result<_, Error>>()?, count, places, &mut decoded)?))
             }
             Output::Groups { keys, calls } => {
                 let keys = keys.into_iter().map(|form| form.expr()).collect::<Result<_, _>>()?;
@@ -181,6 +190,7 @@ impl Runner {
                 out.len() >= OUTPUT_BYTES || (*passed >= OUTPUT_ROWS && !places.is_empty())
             }
             Work::Groups(groups) => groups.take(&mut row)?,
+            Work::TopN(best) => best.take(&mut row)? >= OUTPUT_BYTES,
         };
         *passed += 1;
         Ok(full || *passed >= *limit)
@@ -197,6 +207,7 @@ impl Runner {
                 Ok(out.into())
             }
             Work::Rows { out, .. } => Ok(out.into()),
+            Work::TopN(best) => Ok(best.finish().into()),
             // A page without rows has no groups, even without GROUP BY.
             Work::Groups(_) if self.passed == 0 => Ok(Bytes::new()),
             Work::Groups(groups) => groups.finish().map(Bytes::from),

@@ -16,17 +16,20 @@ const HIDDEN: &str = "<insufficient privilege>";
 /// The size of a block in PostgreSQL.
 const BLOCK_BYTES: u64 = 8192;
 
-fn count(number: u64) -> Value {
+pub(super) fn count(number: u64) -> Value {
     i64::try_from(number).ok().into()
 }
 
-fn milliseconds(time: Duration) -> f64 {
+pub(super) fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
 impl Sources<'_> {
     fn may_see(&self, user: &str) -> bool {
-        self.rights.is_superuser || self.rights.inherited.contains(user)
+        let inherited = &self.rights.inherited;
+        self.rights.is_superuser
+            || inherited.contains(user)
+            || inherited.contains(crate::catalog::predefined_roles::READ_ALL_STATS)
     }
 
     fn user_oid(&self, user: &str) -> Value {
@@ -128,6 +131,28 @@ system_table! {
         "temp_blks_written" "int8" = count(sums.spilled.div_ceil(BLOCK_BYTES));
         "failures" "int8" = count(sums.failures);
         "total_cpu_time" "float8" = milliseconds(sums.processor);
+        "min_exec_time" "float8" = Value::Null;
+        "stddev_exec_time" "float8" = Value::Null;
+        "plans" "int8" = Value::Null;
+        "total_plan_time" "float8" = Value::Null;
+        "min_plan_time" "float8" = Value::Null;
+        "max_plan_time" "float8" = Value::Null;
+        "mean_plan_time" "float8" = Value::Null;
+        "stddev_plan_time" "float8" = Value::Null;
+        "shared_blks_hit" "int8" = Value::Null;
+        "shared_blks_read" "int8" = Value::Null;
+        "shared_blks_dirtied" "int8" = Value::Null;
+        "shared_blks_written" "int8" = Value::Null;
+        "local_blks_hit" "int8" = Value::Null;
+        "local_blks_read" "int8" = Value::Null;
+        "local_blks_dirtied" "int8" = Value::Null;
+        "local_blks_written" "int8" = Value::Null;
+        "temp_blks_read" "int8" = Value::Null;
+        "blk_read_time" "float8" = Value::Null;
+        "blk_write_time" "float8" = Value::Null;
+        "wal_records" "int8" = Value::Null;
+        "wal_fpi" "int8" = Value::Null;
+        "wal_bytes" "numeric" = Value::Null;
     }
 }
 

@@ -4,7 +4,8 @@ use super::information_schema::yes;
 use super::partitions::parent_constraint;
 use super::relations::number;
 use super::{Definition, Sources, array, system_table};
-use crate::catalog::{Catalog, Check, Constraint, Link, Role, Table, oids};
+use crate::catalog::{Catalog, Check, Constraint, Index, Link, Role, Table, oids};
+use crate::functions::{BinaryOp, operator_oid};
 use crate::parse::ddl::{Action, Timing};
 use crate::types::Type;
 use crate::value::Value;
@@ -21,10 +22,22 @@ fn check_of<'c>(constraint: &Constraint<'c>) -> Option<&'c Check> {
 }
 
 fn constraints<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
-    with_triggers(sources).filter(|(_, constraint)| !matches!(constraint, Constraint::Trigger(_)))
+    with_triggers(sources).filter(|(_, it)| !matches!(it, Constraint::Trigger(_)) && exclusion_of(it).is_none())
 }
 
-/// Only `pg_constraint` lists constraint triggers.
+fn exclusion_of<'c>(constraint: &'c Constraint<'_>) -> Option<&'c Index> {
+    if let Constraint::Key(index) = constraint { (index.role == Role::Exclusion).then_some(&**index) } else { None }
+}
+
+fn exclusion_operators(index: &Index) -> Value {
+    let operator = |at: usize| {
+        let (symbol, ty) = (BinaryOp::from_symbol(&index.exclusion[at].symbol)?, &index.keys[at].ty);
+        operator_oid(symbol, ty, ty)
+    };
+    array(Type::Oid, index.written_order().into_iter().map(|at| Value::Oid(operator(at).unwrap_or(0))))
+}
+
+/// Only `pg_constraint` lists constraint triggers and exclusion constraints.
 fn with_triggers<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
     // The key of a materialized view is only an index in PostgreSQL's terms.
     let tables = sources.tables().filter(|table| !table.view.as_ref().is_some_and(|view| view.is_materialized));
@@ -72,7 +85,7 @@ system_table! {
         "oid" "oid" by Oid = Value::Oid(oids::constraint(constraint.id()));
         "conname" "name" by ConstraintName = constraint.name();
         "connamespace" "oid" by SchemaOid = Value::Oid(table.schema.oid());
-        "contype" "char" = constraint.kind()[..1].to_lowercase();
+        "contype" "char" = exclusion_of(&constraint).map_or(&constraint.kind()[..1], |_| "x").to_lowercase();
         "condeferrable" "bool" = constraint.timing() != Timing::NotDeferrable;
         "condeferred" "bool" = constraint.timing() == Timing::InitiallyDeferred;
         "convalidated" "bool" = constraint.is_valid();
@@ -98,7 +111,7 @@ system_table! {
         "conppeqop" "oid[]" = Value::Null;
         "conffeqop" "oid[]" = Value::Null;
         "confdelsetcols" "int2[]" = link.map(|link| column_numbers(&link.key.set_on_delete));
-        "conexclop" "oid[]" = Value::Null;
+        "conexclop" "oid[]" = exclusion_of(&constraint).map(exclusion_operators);
         "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
     }
 }

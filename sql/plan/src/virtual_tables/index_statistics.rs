@@ -1,23 +1,44 @@
 //! `pg_stat_user_indexes` and the `pg_statio` views. Tools read them to list relations.
 //!
-//! Index scans and block reads are not counted. The counters are NULL, because 0 would say that an index is unused.
+//! Only scans are counted, by queries on all gateways. The other counters are NULL.
 
+use std::borrow::Cow;
+
+use super::activity::count;
 use super::indexes::indexes;
-use super::{Definition, system_table};
+use super::{Definition, Sources, system_table};
+use crate::catalog::{Index, Table};
+use crate::error::Error;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] =
     &[&USER_INDEXES, &ALL_INDEXES, &USER_INDEX_IO, &ALL_INDEX_IO, &USER_TABLE_IO, &ALL_TABLE_IO];
 
+/// Each index with the number of its scans.
+fn scanned<'a>(
+    sources: &Sources<'a>,
+) -> Result<impl Iterator<Item = (&'a Table, Cow<'a, Index>, u64)> + use<'a>, Error> {
+    let used = sources.others.tables()?;
+    Ok(indexes(sources).map(move |(table, index)| {
+        let of = |id: u32| used.get(&id).copied().unwrap_or_default();
+        let scans = match index.is_of_rows() {
+            // Reads by primary key are the most frequent ones, and are counted only with their table.
+            true => of(table.id).look_ups.saturating_sub(table.indexes.iter().map(|it| of(it.id).scans).sum()),
+            false => of(index.id).scans,
+        };
+        (table, index, scans)
+    }))
+}
+
 system_table! {
     USER_INDEXES = "pg_catalog"."pg_stat_user_indexes"(12192, PerObject(2)),
-    |sources| indexes(sources), |(table, index)| {
+    |sources| scanned(sources)?, |(table, index, scans)| {
         "relid" "oid" by OwnerOid = Value::Oid(table.id);
         "indexrelid" "oid" by Oid = Value::Oid(index.id);
         "schemaname" "name" by SchemaName = &*table.schema.name;
         "relname" "name" by OwnerName = table.name.as_str();
         "indexrelname" "name" by Name = index.name.as_str();
-        "idx_scan" "int8" = Value::Null;
+        "idx_scan" "int8" = count(scans);
         "idx_tup_read" "int8" = Value::Null;
         "idx_tup_fetch" "int8" = Value::Null;
     }

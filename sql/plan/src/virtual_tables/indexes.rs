@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::relations::number;
 use super::{Definition, Sources, server, system_table, types, vector};
 use crate::catalog::definition::index_definition;
-use crate::catalog::{Index, IndexKey, Role, Table, oids};
+use crate::catalog::{Index, IndexKey, Role, Table};
 use crate::parse::ddl::Timing;
 use crate::types::Extended;
 use crate::value::Value;
@@ -13,7 +13,7 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
 
 pub(super) fn indexes<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
-    sources.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, index)))
+    sources.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, Index::as_written(index))))
 }
 
 /// 0 for an expression.
@@ -43,7 +43,7 @@ system_table! {
         "indisunique" "bool" = index.unique;
         "indnullsnotdistinct" "bool" = index.nulls_not_distinct;
         "indisprimary" "bool" = index.role == Role::Primary;
-        "indisexclusion" "bool" = false;
+        "indisexclusion" "bool" = index.role == Role::Exclusion;
         "indimmediate" "bool" = index.timing == Timing::NotDeferrable;
         "indisclustered" "bool" = false;
         "indisvalid" "bool" = !index.building && sources.catalog.is_index_complete(table, index.id);
@@ -77,7 +77,7 @@ system_table! {
     |sources| (sources.builds)()?,
     |build| {
         "pid" "int4" = build.process_id;
-        "datid" "oid" = Value::Oid(sources.databases.iter().find(|(_, name)| name == sources.database).map_or(oids::DATABASE, |own| own.0));
+        "datid" "oid" = Value::Oid(sources.context.database_oid());
         "datname" "name" = sources.database;
         "relid" "oid" = Value::Oid(build.table);
         "index_relid" "oid" = Value::Oid(build.index);

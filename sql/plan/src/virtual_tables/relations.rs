@@ -223,7 +223,8 @@ fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
             let name = column.map_or_else(|| format!("........pg.dropped.{number}........"), |own| own.name.clone());
             Attribute { relation: table.id, name, number, ty: ty.clone(), column, is_dropped: column.is_none() }
         }));
-        found.extend(table.visible_indexes().flat_map(|index| numbered(index.id, index.attributes(table))));
+        let indexes = table.visible_indexes().map(crate::catalog::Index::as_written);
+        found.extend(indexes.flat_map(|index| numbered(index.id, index.attributes(table))));
     }
     found.extend(sources.sequences().flat_map(|sequence| numbered(sequence.id, SEQUENCE_COLUMNS)));
     found.extend(

@@ -36,7 +36,7 @@ fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)>
         inherits: true,
         ..GridRole::default()
     };
-    let others = rights.roles.all.iter().map(|(name, role)| (name.as_str(), role.clone()));
+    let others = rights.roles.iter().map(|(name, role)| (name.as_str(), role.clone()));
     let database_owner = GridRole { oid: oids::DATABASE_OWNER, inherits: true, ..GridRole::default() };
     [(rights.first_superuser(), first), (oids::DATABASE_OWNER_NAME, database_owner)].into_iter().chain(others)
 }
@@ -103,7 +103,7 @@ system_table! {
         "groname" "name" = name;
         "grosysid" "oid" = Value::Oid(role.oid);
         "grolist" "oid[]" = {
-            let members = sources.rights.roles.all.values().filter(|it| it.member_of.contains_key(name));
+            let members = sources.rights.roles.iter().map(|(_, it)| it).filter(|it| it.member_of.contains_key(name));
             array(Type::Oid, members.map(|member| Value::Oid(member.oid)))
         };
     }
@@ -111,7 +111,7 @@ system_table! {
 
 system_table! {
     MEMBERS = "pg_catalog"."pg_auth_members"(1261),
-    |sources| sources.rights.roles.all.values().flat_map(|member| member.member_of.iter().map(move |of| (member, of))),
+    |sources| sources.rights.roles.iter().flat_map(|(_, member)| member.member_of.iter().map(move |of| (member, of))),
     |(member, (role, admin))| {
         "roleid" "oid" = Value::Oid(sources.rights.shown(Some(role)).0);
         "member" "oid" = Value::Oid(member.oid);
@@ -185,7 +185,7 @@ fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a
         let others =
             table.acl.grants.iter().filter(move |known| known.column.is_none() && known.to.as_deref() != Some(owner));
         let others = others.map(|known| (known.to.as_deref().unwrap_or("PUBLIC"), known.privileges));
-        let all = [(owner, ObjectKind::Table.privileges())].into_iter().chain(others);
+        let all = [(owner, ObjectKind::Table.privileges().without(table.acl.withheld))].into_iter().chain(others);
         all.flat_map(move |(to, privileges)| privileges.names().map(move |(word, _)| (&**table, owner, to, word)))
     })
 }

@@ -99,7 +99,8 @@ impl Selection {
                 for pattern in [&name[..], name.strip_prefix('_').unwrap_or(&name)].map(NamePattern::exact) {
                     self.stored.extend(catalog.owners_of_relations(&pattern).chain(catalog.types_named(&pattern)));
                 }
-                self.stored.extend(catalog.extension(name.strip_prefix('_').unwrap_or(&name)).map(|it| it.id));
+                let provided = catalog.extension_type(name.strip_prefix('_').unwrap_or(&name));
+                self.stored.extend(provided.map(|it| it.object.id()));
             }
             Key::SchemaName | Key::OwnSchemaName => {
                 self.add_stored(catalog, key, catalog.matching_schemas(pattern));

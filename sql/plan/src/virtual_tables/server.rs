@@ -55,11 +55,16 @@ system_table! {
     }
 }
 
+fn index_methods(sources: &Sources<'_>) -> impl Iterator<Item = AccessMethod> + use<> {
+    let has_vectors = sources.catalog.extension("vector").is_some();
+    AccessMethod::ALL.into_iter().filter(move |method| has_vectors || !method.is_for_vectors())
+}
+
 system_table! {
     METHODS = "pg_catalog"."pg_am"(2601),
-    |_sources| [(oids::HEAP, "heap", "heap_tableam_handler", "t")]
+    |sources| [(oids::HEAP, "heap", "heap_tableam_handler", "t")]
         .into_iter()
-        .chain(AccessMethod::ALL.map(|method| (method.oid(), method.name(), method.handler(), "i"))),
+        .chain(index_methods(sources).map(|method| (method.oid(), method.name(), method.handler(), "i"))),
     |(oid, name, handler, kind)| {
         "oid" "oid" = Value::Oid(oid);
         "amname" "name" = name;

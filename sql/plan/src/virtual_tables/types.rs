@@ -177,7 +177,7 @@ impl<'a> TypeRow<'a> {
 fn types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = TypeRow<'a>> + use<'a> {
     let selected = sources.selected_types();
     let built_in = built_in_types().filter(move |ty| selected.is_none_or(|oids| oids.contains(&ty.oid())));
-    let defined = sources.objects().filter_map(CatalogType::of).flat_map(|source| {
+    let defined = sources.objects().flat_map(CatalogType::all_of).flat_map(|source| {
         let ty = source.value_type();
         [
             TypeRow { ty: ty.clone(), source: Some(source), pseudo: None },

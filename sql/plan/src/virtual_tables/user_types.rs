@@ -6,8 +6,16 @@ use crate::catalog::{AVAILABLE_EXTENSIONS, Column, Extension, LabelEntry, PLPGSQ
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] =
-    &[&ENUM, &DOMAINS, &DOMAIN_CONSTRAINTS, &COMPOSITE_TYPES, &ELEMENT_TYPES, &EXTENSION, &AVAILABLE];
+pub(super) const TABLES: &[&Definition] = &[
+    &ENUM,
+    &DOMAINS,
+    &DOMAIN_CONSTRAINTS,
+    &COMPOSITE_TYPES,
+    &ELEMENT_TYPES,
+    &EXTENSION,
+    &AVAILABLE,
+    &AVAILABLE_VERSIONS,
+];
 
 /// The labels with the ids of their enums, in the order of their OIDs.
 fn labels<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a LabelEntry)> {
@@ -181,6 +189,22 @@ system_table! {
         "name" "name" = extension.name;
         "default_version" "text" = extension.version;
         "installed_version" "text" = sources.catalog.extension(extension.name).map(|_| extension.version);
+        "comment" "text" = extension.comment;
+    }
+}
+
+system_table! {
+    AVAILABLE_VERSIONS = "pg_catalog"."pg_available_extension_versions"(12085),
+    |sources| AVAILABLE_EXTENSIONS,
+    |extension| {
+        "name" "name" = extension.name;
+        "version" "text" = extension.version;
+        "installed" "bool" = sources.catalog.extension(extension.name).is_some();
+        "superuser" "bool" = false;
+        "trusted" "bool" = true;
+        "relocatable" "bool" = false;
+        "schema" "name" = Value::Null;
+        "requires" "name[]" = Value::Null;
         "comment" "text" = extension.comment;
     }
 }

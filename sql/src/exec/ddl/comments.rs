@@ -52,7 +52,9 @@ impl Editor<'_> {
         let Some(table) = self.context.catalog.table_by_id(object).cloned() else { return Ok(text) };
         let Some((rest, marker)) = text.and_then(|text| split_marker(&table, text)) else { return Ok(text) };
         let may_be_global = |id| {
-            table.index(id).is_some_and(|index| matches!(index.role, Role::Plain | Role::Unique) && !index.building)
+            table.index(id).is_some_and(|index| {
+                matches!(index.role, Role::Plain | Role::Unique | Role::Exclusion) && !index.building
+            })
         };
         let awaits_key = table.primary_key.is_none() && text.is_some_and(|text| awaits_key(&table, text));
         match (&marker, part, target) {

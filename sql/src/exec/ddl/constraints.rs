@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Editor;
 use super::names::admit_constraint;
 use crate::bind::name_scope::Clause;
-use crate::catalog::{Check, Constraint, ForeignKey, Index, Reference, Role, Table};
+use crate::catalog::{Check, Constraint, ForeignKey, Index, IndexKey, Reference, Role, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::exec::evaluate::StoredEvaluator;
@@ -37,13 +37,34 @@ fn is_not(what: &str, table: &Table, name: &str) -> Error {
     )
 }
 
+/// The position of the index that USING INDEX names. Errors: 42704, 42809.
+fn adoptable_index(table: &Table, name: &str) -> Result<usize, Error> {
+    let is_named = |index: &Index| index.name == name && index.role == Role::Plain && !index.building;
+    let Some(position) = table.indexes.iter().position(is_named) else {
+        let message =
+            format!("table \"{}\" has no valid index \"{name}\" that is not already used by a constraint", table.name);
+        return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let index = &table.indexes[position];
+    if !index.unique
+        || index.predicate.is_some()
+        || index.keys.iter().any(|part| part.column().is_none() || part.descending || part.nulls_first)
+    {
+        return Err(Error::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("\"{name}\" must be a unique, non-partial index on plain columns with the default sort order"),
+        ));
+    }
+    Ok(position)
+}
+
 impl Editor<'_> {
     pub(super) async fn add_constraint(&mut self, id: u32, definition: &ConstraintDefinition) -> Result<(), Error> {
         let (mut table, name) = (self.table(id), definition.name.as_deref());
         let valid = definition.valid || self.created == Some(id);
         if let Some(name) = name {
             // Primary keys may share their names, as they could before there were other indexes.
-            if let Rule::Unique(_) = definition.rule {
+            if let Rule::Unique(_) | Rule::Exclude(..) = definition.rule {
                 self.is_free(&table.schema, name, false)?;
             }
             admit_constraint(&table, name)?;
@@ -52,10 +73,17 @@ impl Editor<'_> {
             name.map_or_else(|| editor.made_up_name(table, columns, label), str::to_owned)
         };
         match &definition.rule {
-            Rule::PrimaryKey(columns) => {
-                table.set_primary_key(named(self, &table, &[], "pkey"), columns)?;
-                self.apply_hash_marker(&mut table).await?;
-                self.rewrite(table, &[]).await
+            Rule::PrimaryKey { columns, include } => {
+                include.iter().try_for_each(|(name, _)| table.find_column(name).map(drop))?;
+                if !include.is_empty() {
+                    self.ignore("INCLUDE for a primary key");
+                }
+                let name = named(self, &table, &[], "pkey");
+                self.add_primary_key(table, name, columns).await
+            }
+            Rule::PrimaryKeyUsingIndex(index) => Box::pin(self.replace_index_by_key(table, index, name)).await,
+            Rule::Exclude(index, operators) => {
+                Box::pin(self.add_exclusion(table, name, (index, operators), definition.timing)).await
             }
             Rule::Unique(unique) => {
                 refuse_repeated_column(unique)?;
@@ -100,28 +128,30 @@ impl Editor<'_> {
         }
     }
 
+    async fn add_primary_key(&mut self, mut table: Table, name: String, columns: &Names) -> Result<(), Error> {
+        table.set_primary_key(name, columns)?;
+        self.apply_hash_marker(&mut table).await?;
+        self.rewrite(table, &[]).await
+    }
+
+    /// PRIMARY KEY USING INDEX. Rows are stored by their key, so the index is no longer needed.
+    async fn replace_index_by_key(&mut self, table: Table, name: &str, constraint: Option<&str>) -> Result<(), Error> {
+        let index = &table.indexes[adoptable_index(&table, name)?];
+        if self.catalog().links_to(&table)?.iter().any(|link| link.index.id == index.id) {
+            let feature = "PRIMARY KEY USING INDEX with an index that a foreign key references";
+            return Err(Error::unsupported(feature, "Drop the foreign key, and add it again afterwards."));
+        }
+        let ids = index.keys.iter().filter_map(IndexKey::column);
+        let columns = ids.map(|id| (table.column_by_id(id).name.clone(), None)).collect();
+        self.drop_index(table.id, index.id, &format!("index {name}"), false)?;
+        self.add_primary_key(self.table(table.id), constraint.unwrap_or(name).to_owned(), &columns).await
+    }
+
     /// UNIQUE USING INDEX.
     fn adopt_index(&mut self, mut table: Table, name: &str, constraint: Option<&str>) -> Result<(), Error> {
-        let Some(index) =
-            table.indexes.iter_mut().find(|index| index.name == name && index.role == Role::Plain && !index.building)
-        else {
-            let message = format!(
-                "table \"{}\" has no valid index \"{name}\" that is not already used by a constraint",
-                table.name
-            );
-            return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
-        };
-        if !index.unique
-            || index.predicate.is_some()
-            || index.keys.iter().any(|part| part.column().is_none() || part.descending || part.nulls_first)
-        {
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("\"{name}\" must be a unique, non-partial index on plain columns with the default sort order"),
-            ));
-        }
-        index.role = Role::Unique;
-        let id = index.id;
+        let position = adoptable_index(&table, name)?;
+        table.indexes[position].role = Role::Unique;
+        let id = table.indexes[position].id;
         admit_constraint(&self.table(table.id), constraint.unwrap_or(name))?;
         self.save(table)?;
         constraint

@@ -66,15 +66,16 @@ impl Editor<'_> {
             return Err(Error::unsupported("an extension in the temporary schema", "Name another with WITH SCHEMA."));
         }
         self.require_descriptors("CREATE EXTENSION")?;
+        self.require_level(available.feature_level, &format!("extension \"{name}\""))?;
         let extension = Extension {
             id: self.transaction.new_storage_id().await?,
             name: name.to_owned(),
             schema,
-            acl: Acl { owner: self.rights.existing(&RoleName::Current).ok(), grants: Vec::new() },
+            acl: Acl::owned_by(self.rights.existing(&RoleName::Current).ok()),
             comments: [(Part::Whole, available.comment.to_owned())].into(),
         };
-        if let (Some(schema), Some(_)) = (&extension.schema, extension.provided_type()) {
-            self.admit_type_name(schema, name)?;
+        if let Some(schema) = &extension.schema {
+            extension.provided_types().try_for_each(|kind| self.admit_type_name(schema, kind.name()))?;
         }
         self.store(Description::Extension(extension));
         Ok(())

@@ -4,6 +4,7 @@ use super::Editor;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Index, IndexKey, Role, Table, TermKind, admit_key};
 use crate::error::{Error, SqlState};
+use crate::exec::exclusion::Exclusion;
 use crate::exec::index_build::ExternalSort;
 use crate::exec::old_rows::of_old_row;
 use crate::logical::expression::Scope;
@@ -19,6 +20,7 @@ const SMALL_TABLE: usize = 500;
 /// The notice for an index whose access method is served by another structure.
 fn substitute(index: &Index) -> Option<String> {
     let served = match index.method.kind {
+        method if method.is_for_vectors() => "stores nothing: searches are exact, and scan the table",
         _ if index.stores_nothing() => "stores nothing: its definition is kept, and queries scan the table",
         AccessMethod::Btree | AccessMethod::Gin => return None,
         _ if index.is_inverted() => "is stored as an inverted index, like a GIN index",
@@ -35,7 +37,7 @@ fn check_method(index: &Index) -> Result<(), Error> {
         (index.unique, "unique indexes"),
         (index.global, "global indexes"),
         (!index.include.is_empty() && !matches!(method, Gist | SpGist), "included columns"),
-        (index.keys.len() > 1 && matches!(method, Hash | SpGist), "multicolumn indexes"),
+        (index.keys.len() > 1 && (matches!(method, Hash | SpGist) || method.is_for_vectors()), "multicolumn indexes"),
         (index.keys.iter().any(|part| part.descending), "ASC/DESC options"),
         (index.keys.iter().any(|part| part.nulls_first), "NULLS FIRST/LAST options"),
     ];
@@ -102,10 +104,16 @@ impl Editor<'_> {
             semantics: Default::default(),
             replaces: None,
             method: definition.method.clone(),
+            exclusion: Vec::new(),
         };
         index.renew_storage(id, self.semantics);
         let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();
-        let made_up = || self.made_up_name(table, &columns, if role == Role::Unique { "key" } else { "idx" });
+        let label = match role {
+            Role::Unique => "key",
+            Role::Exclusion => "excl",
+            _ => "idx",
+        };
+        let made_up = || self.made_up_name(table, &columns, label);
         self.typed_index(table, Index { name: name.map_or_else(made_up, str::to_owned), ..index })
     }
 
@@ -119,6 +127,7 @@ impl Editor<'_> {
             };
         }
         self.resolve_classes(&mut index)?;
+        super::exclusions::check_operators(&index)?;
         // The values of these parts are never encoded as keys.
         let is_split =
             |part: &IndexKey| index.is_inverted() && matches!(index.term_kind(part), None | Some(TermKind::Lexemes));
@@ -155,8 +164,7 @@ impl Editor<'_> {
 
     /// Saves a table with one more index, and sees to it that its rows get their entries.
     pub(super) async fn add_index(&mut self, mut table: Table, mut index: Index) -> Result<(), Error> {
-        index.building =
-            index.timing == Timing::NotDeferrable && !index.stores_nothing() && self.goes_online(&table).await?;
+        index.building = !index.is_checked_by_scan() && !index.stores_nothing() && self.goes_online(&table).await?;
         table.indexes.push(index.clone());
         self.save(table.clone())?;
         if !index.building {
@@ -199,6 +207,9 @@ impl Editor<'_> {
             self.make_room(&mut sort).await?;
         }
         self.write_sorted(&mut sort).await?;
+        if index.role == Role::Exclusion {
+            return Exclusion::new(table, index, &self.context)?.check_all(self.transaction).await;
+        }
         if index.timing == Timing::NotDeferrable {
             return Ok(());
         }

@@ -1,5 +1,7 @@
 //! Who may change the catalog, and the statements that change that: GRANT, REVOKE, owners.
 
+use quorate_levels::Feature;
+
 use super::Editor;
 use crate::catalog::{Acl, DatabaseAcl, Description, Granted, Object, Schema, SchemaName, Table};
 use crate::error::{Error, SqlState};
@@ -18,8 +20,7 @@ fn edit_default(
 ) {
     let at = defaults.iter().position(|(of, known)| *of == kind && known.owner == *owner);
     // The defaults of a schema only add to those of the database.
-    let initial =
-        if is_global { Acl::initial(kind, owner.clone()) } else { Acl { owner: owner.clone(), grants: Vec::new() } };
+    let initial = if is_global { Acl::initial(kind, owner.clone()) } else { Acl::owned_by(owner.clone()) };
     let mut acl = at.map_or(initial, |at| defaults.remove(at).1);
     change(&mut acl);
     defaults.insert(at.unwrap_or(defaults.len()), (kind, acl));
@@ -53,6 +54,7 @@ impl Editor<'_> {
             | Change::Trigger { table: name, .. }
             | Change::Refresh { name, .. }
             | Change::Reindex(name) => owns(name),
+            Change::Hint { table, .. } => table.iter().try_for_each(owns),
             Change::Grant(Grant { on: Objects::Relations(names), .. }) => names.iter().try_for_each(owns),
             // The owner of a schema may drop everything in it.
             Change::Drop { names, .. } => names.iter().filter(|name| !self.owns_schema_of(name)).try_for_each(owns),
@@ -267,7 +269,11 @@ impl Editor<'_> {
         for (kind, id) in relations {
             let kind = if kind == RelationKind::Sequence { ObjectKind::Sequence } else { ObjectKind::Table };
             let all = self.granted(grant, kind, self.context.catalog.table_by_id(id).map(|table| &**table))?;
-            self.edit_acl(id, |acl| apply(acl, &all))?;
+            let applies_to_owner = self.context.database.feature_level() >= Feature::WithheldPrivileges.level();
+            self.edit_acl(id, |acl| {
+                apply(acl, &all);
+                all.iter().filter(|_| applies_to_owner).for_each(|one| acl.change_own(one, grant.gives));
+            })?;
         }
         Ok(())
     }

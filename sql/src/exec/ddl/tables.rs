@@ -17,8 +17,8 @@ use crate::parse::privileges::{ObjectKind, Privileges};
 /// Keys come before what may refer to them.
 fn turn(constraint: &ConstraintDefinition) -> u8 {
     match constraint.rule {
-        Rule::PrimaryKey(_) => 1,
-        Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Check(_) => 2,
+        Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) => 1,
+        Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Exclude(..) | Rule::Check(_) => 2,
         Rule::ForeignKey(_) => 3,
     }
 }
@@ -298,6 +298,14 @@ impl Editor<'_> {
                 AlterOperation::SetOptions(options) => self.set_options(id, options)?,
                 AlterOperation::SetUnlogged(value) => self.set_unlogged(id, *value)?,
                 AlterOperation::SetColumnOptions(name, options) => self.set_column_options(id, name, options)?,
+                AlterOperation::ClusterOn(name) => {
+                    let table = self.table(id);
+                    if table.visible_indexes().all(|index| index.name != *name) {
+                        let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
+                        return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+                    }
+                    self.ignore("CLUSTER ON");
+                }
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
                 AlterOperation::Ignored { column: None } | AlterOperation::Partition(_) => {}
             }

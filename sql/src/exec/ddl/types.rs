@@ -7,7 +7,7 @@ use crate::catalog::{Address, Column, Part, Table, admit_key};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
-use crate::parse::ddl::{SequenceOptions, Timing, TypeChange};
+use crate::parse::ddl::{SequenceOptions, TypeChange};
 use crate::parse::stored;
 use crate::parse::type_references::stored_name;
 use crate::types::Type;
@@ -31,8 +31,7 @@ fn may_have_twins(table: &Table, position: usize, keys_stay: bool) -> bool {
         table.foreign_keys.iter().map(|key| &key.columns).chain(table.references.iter().map(|key| &key.referenced));
     let is_tied =
         table.key_columns().contains(&position) || column.is_identity() || linked.any(|ids| ids.contains(&column.id));
-    (keys_stay || !is_tied)
-        && table.indexes.iter().all(|index| !index.building && index.timing == Timing::NotDeferrable)
+    (keys_stay || !is_tied) && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
 }
 
 /// Whether `value` is the column itself, converted at most.

@@ -90,9 +90,10 @@ pub(super) fn admit_operation(table: &Table, operation: &AlterOperation) -> Resu
         AlterOperation::SetViewOptions(_) => kind == RelationKind::View,
         AlterOperation::AlterColumn(_, ColumnChange::Rename(_)) => true,
         AlterOperation::AlterColumn(_, ColumnChange::Default(_)) => kind != RelationKind::MaterializedView,
-        AlterOperation::Ignored { .. } | AlterOperation::SetOptions(_) | AlterOperation::SetColumnOptions(..) => {
-            kind != RelationKind::View
-        }
+        AlterOperation::Ignored { .. }
+        | AlterOperation::ClusterOn(_)
+        | AlterOperation::SetOptions(_)
+        | AlterOperation::SetColumnOptions(..) => kind != RelationKind::View,
         _ => kind == RelationKind::Table,
     };
     if is_allowed {

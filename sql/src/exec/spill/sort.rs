@@ -25,20 +25,9 @@ const PREFIX_ROWS_MIN: usize = 256;
 const LONG_SORT_ROWS: usize = 50_000;
 
 /// ORDER BY's order of two values.
-pub(in crate::exec) fn compare_values(a: &Value, b: &Value, descending: bool, nulls_first: bool) -> Ordering {
-    let null = if nulls_first { Ordering::Less } else { Ordering::Greater };
-    match (a.is_null(), b.is_null()) {
-        (true, true) => Ordering::Equal,
-        (true, false) => null,
-        (false, true) => null.reverse(),
-        (false, false) if descending => b.cmp(a),
-        (false, false) => a.cmp(b),
-    }
-}
-
 pub(in crate::exec) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
     keys.iter()
-        .map(|key| compare_values(&a[key.place], &b[key.place], key.descending, key.nulls_first))
+        .map(|key| key.compare(&a[key.place], &b[key.place]))
         .find(|order| order.is_ne())
         .unwrap_or(Ordering::Equal)
 }

@@ -77,7 +77,7 @@ impl Changes<'_> {
     }
 
     /// The writer of the table, or of its current leaf.
-    pub(super) fn writer(&mut self) -> &mut RowWriter {
+    pub(in crate::exec) fn writer(&mut self) -> &mut RowWriter {
         match &mut self.partitions {
             Some(partitions) => &mut partitions.current.writer,
             None => &mut self.writer,

@@ -5,6 +5,7 @@ pub mod citext;
 pub mod enums;
 pub mod hstore;
 pub mod json;
+pub mod ltree;
 pub mod network;
 pub mod range;
 pub mod refcursor;
@@ -12,6 +13,7 @@ pub mod reg;
 pub mod text_search;
 pub mod tid;
 pub mod timetz;
+pub mod vector;
 
 use bytes::BytesMut;
 
@@ -122,6 +124,8 @@ const CODECS: &[Codecs] = &[
     tid::CODECS,
     refcursor::CODECS,
     text_search::CODECS,
+    vector::CODECS,
+    ltree::CODECS,
 ];
 
 /// The codec of an extended type or an enum.

@@ -74,6 +74,12 @@ extended_types! {
     TsVector 3614 3643 User -1 ["tsvector"];
     TsQuery 3615 3645 User -1 ["tsquery"];
     Regconfig 3734 3735 Numeric 4 ["regconfig"];
+    Vector 12004 12005 User -1 ["vector"];
+    HalfVec 12006 12007 User -1 ["halfvec"];
+    SparseVec 12008 12009 User -1 ["sparsevec"];
+    Ltree 12010 12011 User -1 ["ltree"];
+    Lquery 12012 12013 User -1 ["lquery"];
+    LtxtQuery 12014 12015 User -1 ["ltxtquery"];
 }
 
 impl Extended {
@@ -89,12 +95,39 @@ impl Extended {
 
     /// The extension that must be installed before the type can be named.
     pub fn extension(self) -> Option<&'static str> {
-        matches!(self, Extended::Citext | Extended::Hstore).then(|| self.properties().names[0])
+        match self {
+            Extended::Citext | Extended::Hstore => Some(self.name()),
+            Extended::Vector | Extended::HalfVec | Extended::SparseVec => Some("vector"),
+            Extended::Ltree | Extended::Lquery | Extended::LtxtQuery => Some("ltree"),
+            _ => None,
+        }
+    }
+
+    /// `pg_type.typname`
+    pub fn name(self) -> &'static str {
+        self.properties().names[0]
+    }
+
+    /// The first feature level whose binaries have the type.
+    pub fn feature_level(self) -> u32 {
+        if self >= Extended::Vector { 4 } else { 3 }
+    }
+
+    /// The largest modifier of a type of the extension `vector`, which is its number of dimensions.
+    pub fn max_dimensions(self) -> Option<u32> {
+        match self {
+            Extended::Vector | Extended::HalfVec => Some(16_000),
+            Extended::SparseVec => Some(1_000_000_000),
+            _ => None,
+        }
     }
 
     /// Whether SQL can compare, sort and index its values.
     pub fn is_comparable(self) -> bool {
-        !matches!(self, Extended::Json | Extended::JsonPath | Extended::Refcursor)
+        !matches!(
+            self,
+            Extended::Json | Extended::JsonPath | Extended::Refcursor | Extended::Lquery | Extended::LtxtQuery
+        )
     }
 
     /// The type of a range's bounds.

@@ -2,7 +2,7 @@
 //! proleptic Gregorian calendar, year 0 being 1 BC.
 //!
 //! Its range (4713 BC to 294276 AD for timestamps, 5874897 AD for dates) is wider than that of the calendar crates, so the
-//! conversion of days to dates is here; time zones are `chrono-tz`'s.
+//! conversion of days to dates is here; time zones are in [`super::zone_rules`].
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

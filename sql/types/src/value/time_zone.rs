@@ -3,20 +3,16 @@
 //! Two notations meet here. In timestamps and `SET TIME ZONE 2`, a positive number is east of Greenwich; in POSIX names such as
 //! `UTC+2` it is west. [`TimeZone::parse`] reads names, [`TimeZone::parse_setting`] also plain numbers.
 
-use chrono::{DateTime, LocalResult, NaiveDateTime, Offset, TimeDelta, TimeZone as _, Utc};
-use chrono_tz::{OffsetName, TZ_VARIANTS, Tz};
-
 use crate::corrections::Correction;
-use crate::value::datetime::{
-    UNIX_EPOCH_DAYS, USECS_PER_DAY, USECS_PER_SEC, civil_from_days, days_from_civil, days_in_month, split_timestamp,
-};
+use crate::value::datetime::{USECS_PER_DAY, USECS_PER_SEC, days_from_civil};
 use crate::value::zone_abbreviations::{changing_zone, common_offset, rare_offset};
+use crate::value::zone_rules::NamedZone;
 
 /// A time zone.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TimeZone {
     /// By its name in the IANA data base.
-    Named(Tz),
+    Named(NamedZone),
     /// A fixed distance from Greenwich.
     Fixed {
         /// Seconds east.
@@ -25,7 +21,7 @@ pub enum TimeZone {
         name: String,
     },
     /// `MSK`: the standard time of Moscow, whose offset has changed. It is never the zone of a session.
-    MoscowStandard,
+    MoscowStandard(NamedZone),
 }
 
 /// Moscow time outside the periods for which the IANA database gives the abbreviation `MSK` an offset.
@@ -33,7 +29,7 @@ const MSK_OFFSET: i32 = 3 * 3600;
 
 impl TimeZone {
     /// Coordinated universal time
-    pub const UTC: TimeZone = TimeZone::Named(Tz::UTC);
+    pub const UTC: TimeZone = TimeZone::Named(NamedZone::UTC);
 
     /// A fixed offset, seconds east, shown as PostgreSQL shows a numeric `TIME ZONE`: `<+02>-02`.
     pub fn fixed(offset: i32) -> TimeZone {
@@ -44,8 +40,8 @@ impl TimeZone {
 
     /// A zone by name (in any case), abbreviation, or POSIX notation. `None` if there is none.
     pub fn parse(name: &str) -> Option<TimeZone> {
-        if let Some(zone) = TZ_VARIANTS.iter().find(|zone| zone.name().eq_ignore_ascii_case(name)) {
-            return Some(TimeZone::Named(*zone));
+        if let Some(zone) = NamedZone::find(name) {
+            return Some(TimeZone::Named(zone));
         }
         if let Some(offset) = common_offset(name) {
             return Some(TimeZone::Fixed { offset, name: name.to_ascii_uppercase() });
@@ -60,9 +56,9 @@ impl TimeZone {
         if !Correction::ZoneAbbreviations.is_active() {
             return common_offset(name).map(fixed);
         }
-        match changing_zone(name) {
+        match changing_zone(name).and_then(NamedZone::find) {
             // The IANA database has no other of these abbreviations, so they follow their zones all year.
-            Some(Tz::Europe__Moscow) => Some(TimeZone::MoscowStandard),
+            Some(zone) if zone.name() == "Europe/Moscow" => Some(TimeZone::MoscowStandard(zone)),
             Some(zone) => Some(TimeZone::Named(zone)),
             None => common_offset(name).or_else(|| rare_offset(name)).map(fixed),
         }
@@ -101,23 +97,22 @@ impl TimeZone {
         match self {
             TimeZone::Named(zone) => zone.name(),
             TimeZone::Fixed { name, .. } => name,
-            TimeZone::MoscowStandard => "MSK",
+            TimeZone::MoscowStandard(_) => "MSK",
         }
     }
 
     /// The zone whose calendar `date_trunc` uses, which for `MSK` includes Moscow's daylight saving time.
     pub fn into_calendar_zone(self) -> TimeZone {
-        if self == TimeZone::MoscowStandard { TimeZone::Named(Tz::Europe__Moscow) } else { self }
+        if let TimeZone::MoscowStandard(moscow) = self { TimeZone::Named(moscow) } else { self }
     }
 
     /// Seconds east of Greenwich at an instant (microseconds since 2000-01-01 UTC).
     pub fn offset_at(&self, utc: i64) -> i32 {
         match self {
-            TimeZone::Named(Tz::UTC) => 0,
-            TimeZone::Named(zone) => zone.offset_from_utc_datetime(&naive(utc)).fix().local_minus_utc(),
+            TimeZone::Named(zone) => zone.offset_at(utc),
             TimeZone::Fixed { offset, .. } => *offset,
-            TimeZone::MoscowStandard => {
-                let moscow = TimeZone::Named(Tz::Europe__Moscow);
+            TimeZone::MoscowStandard(moscow) => {
+                let moscow = TimeZone::Named(*moscow);
                 if moscow.abbreviation_at(utc) == self.name() { moscow.offset_at(utc) } else { MSK_OFFSET }
             }
         }
@@ -126,15 +121,12 @@ impl TimeZone {
     /// The zone's abbreviation at an instant: `CEST`.
     pub fn abbreviation_at(&self, utc: i64) -> String {
         match self {
-            TimeZone::Named(zone) => {
-                let offset = zone.offset_from_utc_datetime(&naive(utc));
-                offset.abbreviation().map_or_else(|| signed_hours(offset.fix().local_minus_utc()), str::to_owned)
-            }
+            TimeZone::Named(zone) => zone.abbreviation_at(utc).unwrap_or_else(|| signed_hours(zone.offset_at(utc))),
             TimeZone::Fixed { name, .. } => match name.strip_prefix('<').and_then(|rest| rest.split_once('>')) {
                 Some((quoted, _)) => quoted.to_owned(),
                 None => name.trim_end_matches(|c: char| !c.is_alphabetic()).to_owned(),
             },
-            TimeZone::MoscowStandard => self.name().to_owned(),
+            TimeZone::MoscowStandard(_) => self.name().to_owned(),
         }
     }
 
@@ -150,21 +142,10 @@ impl TimeZone {
     }
 
     fn offset_of_local(&self, local: i64) -> i32 {
-        let zone = match self {
-            TimeZone::Fixed { offset, .. } => return *offset,
-            TimeZone::MoscowStandard => return self.offset_at(TimeZone::Named(Tz::Europe__Moscow).to_utc(local)),
-            TimeZone::Named(Tz::UTC) => return 0,
-            TimeZone::Named(zone) => zone,
-        };
-        let time = naive(local);
-        match zone.offset_from_local_datetime(&time) {
-            LocalResult::Single(offset) => offset.fix().local_minus_utc(),
-            LocalResult::Ambiguous(first, second) => first.fix().local_minus_utc().min(second.fix().local_minus_utc()),
-            // Clocks have been moved by a day at most.
-            LocalResult::None => {
-                let before = time - TimeDelta::days(1);
-                zone.offset_from_local_datetime(&before).earliest().map_or(0, |offset| offset.fix().local_minus_utc())
-            }
+        match self {
+            TimeZone::Fixed { offset, .. } => *offset,
+            TimeZone::MoscowStandard(moscow) => self.offset_at(TimeZone::Named(*moscow).to_utc(local)),
+            TimeZone::Named(zone) => zone.offset_of_local(local),
         }
     }
 }
@@ -202,29 +183,9 @@ fn signed_hours(offset: i32) -> String {
     }
 }
 
-/// The instant as the crates want it. Their zones have rules up to 2100 and their calendar ends in the year 262142: later years borrow the
-/// rules of an earlier one with the same days of the week, which is what repeating the last rule comes to.
-fn naive(micros: i64) -> NaiveDateTime {
-    let (days, time) = split_timestamp(micros);
-    let year = i64::from(civil_from_days(days).year);
-    let days =
-        if year > 2090 { i64::from(days) + same_calendar(year) - days_from_civil(year, 1, 1) } else { i64::from(days) };
-    let from_unix = (days - i64::from(UNIX_EPOCH_DAYS)).max(-90_000_000) * USECS_PER_DAY + time;
-    DateTime::<Utc>::from_timestamp_micros(from_unix).expect("between 246000 BC and 2100").naive_utc()
-}
-
-/// The first day of a year from 2060 to 2087 with the same calendar.
-fn same_calendar(year: i64) -> i64 {
-    let start = |year: i64| days_from_civil(year, 1, 1);
-    let alike =
-        |other: &i64| (start(*other) - start(year)) % 7 == 0 && days_in_month(*other, 2) == days_in_month(year, 2);
-    start((2060..2088).find(alike).unwrap_or(2060))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::value::days_from_civil;
 
     fn at(year: i64, month: i64, day: i64, hour: i64, minute: i64) -> i64 {
         days_from_civil(year, month, day) * USECS_PER_DAY + (hour * 60 + minute) * 60 * USECS_PER_SEC

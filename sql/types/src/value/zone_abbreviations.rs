@@ -1,7 +1,5 @@
 //! Time zone abbreviations, as in PostgreSQL's default set.
 
-use chrono_tz::Tz;
-
 /// Abbreviations in wide use, with today's offset in minutes east. Only these are also accepted as the session's zone.
 #[rustfmt::skip]
 const COMMON: &[(&str, i32)] = &[
@@ -34,23 +32,23 @@ const RARE: &[(&str, i32)] = &[
 
 /// Abbreviations whose offset has changed, with the zone that has its history.
 #[rustfmt::skip]
-const CHANGING: &[(&str, Tz)] = &[
-    ("amst", Tz::Asia__Yerevan), ("anast", Tz::Asia__Anadyr), ("anat", Tz::Asia__Anadyr),
-    ("arst", Tz::America__Argentina__Buenos_Aires), ("art", Tz::America__Argentina__Buenos_Aires),
-    ("azst", Tz::Asia__Baku), ("azt", Tz::Asia__Baku), ("ckt", Tz::Pacific__Rarotonga), ("clt", Tz::America__Santiago),
-    ("davt", Tz::Antarctica__Davis), ("easst", Tz::Pacific__Easter), ("east", Tz::Pacific__Easter),
-    ("fkst", Tz::Atlantic__Stanley), ("fkt", Tz::Atlantic__Stanley), ("gest", Tz::Asia__Tbilisi),
-    ("get", Tz::Asia__Tbilisi), ("gyt", Tz::America__Guyana), ("iot", Tz::Indian__Chagos), ("irkst", Tz::Asia__Irkutsk),
-    ("irkt", Tz::Asia__Irkutsk), ("kgt", Tz::Asia__Bishkek), ("kost", Tz::Pacific__Kosrae),
-    ("krast", Tz::Asia__Krasnoyarsk), ("krat", Tz::Asia__Krasnoyarsk), ("lhdt", Tz::Australia__Lord_Howe),
-    ("lint", Tz::Pacific__Kiritimati), ("lkt", Tz::Asia__Colombo), ("magst", Tz::Asia__Magadan),
-    ("magt", Tz::Asia__Magadan), ("mawt", Tz::Antarctica__Mawson), ("msk", Tz::Europe__Moscow),
-    ("novst", Tz::Asia__Novosibirsk), ("novt", Tz::Asia__Novosibirsk), ("nut", Tz::Pacific__Niue),
-    ("omsst", Tz::Asia__Omsk), ("omst", Tz::Asia__Omsk), ("petst", Tz::Asia__Kamchatka), ("pett", Tz::Asia__Kamchatka),
-    ("pyt", Tz::America__Asuncion), ("sgt", Tz::Asia__Singapore), ("tkt", Tz::Pacific__Fakaofo),
-    ("tmt", Tz::Asia__Ashgabat), ("ulat", Tz::Asia__Ulaanbaatar), ("vet", Tz::America__Caracas),
-    ("vlast", Tz::Asia__Vladivostok), ("vlat", Tz::Asia__Vladivostok), ("volt", Tz::Europe__Volgograd),
-    ("yakst", Tz::Asia__Yakutsk), ("yakt", Tz::Asia__Yakutsk), ("yekt", Tz::Asia__Yekaterinburg),
+const CHANGING: &[(&str, &str)] = &[
+    ("amst", "Asia/Yerevan"), ("anast", "Asia/Anadyr"), ("anat", "Asia/Anadyr"),
+    ("arst", "America/Argentina/Buenos_Aires"), ("art", "America/Argentina/Buenos_Aires"),
+    ("azst", "Asia/Baku"), ("azt", "Asia/Baku"), ("ckt", "Pacific/Rarotonga"), ("clt", "America/Santiago"),
+    ("davt", "Antarctica/Davis"), ("easst", "Pacific/Easter"), ("east", "Pacific/Easter"),
+    ("fkst", "Atlantic/Stanley"), ("fkt", "Atlantic/Stanley"), ("gest", "Asia/Tbilisi"),
+    ("get", "Asia/Tbilisi"), ("gyt", "America/Guyana"), ("iot", "Indian/Chagos"), ("irkst", "Asia/Irkutsk"),
+    ("irkt", "Asia/Irkutsk"), ("kgt", "Asia/Bishkek"), ("kost", "Pacific/Kosrae"),
+    ("krast", "Asia/Krasnoyarsk"), ("krat", "Asia/Krasnoyarsk"), ("lhdt", "Australia/Lord_Howe"),
+    ("lint", "Pacific/Kiritimati"), ("lkt", "Asia/Colombo"), ("magst", "Asia/Magadan"),
+    ("magt", "Asia/Magadan"), ("mawt", "Antarctica/Mawson"), ("msk", "Europe/Moscow"),
+    ("novst", "Asia/Novosibirsk"), ("novt", "Asia/Novosibirsk"), ("nut", "Pacific/Niue"),
+    ("omsst", "Asia/Omsk"), ("omst", "Asia/Omsk"), ("petst", "Asia/Kamchatka"), ("pett", "Asia/Kamchatka"),
+    ("pyt", "America/Asuncion"), ("sgt", "Asia/Singapore"), ("tkt", "Pacific/Fakaofo"),
+    ("tmt", "Asia/Ashgabat"), ("ulat", "Asia/Ulaanbaatar"), ("vet", "America/Caracas"),
+    ("vlast", "Asia/Vladivostok"), ("vlat", "Asia/Vladivostok"), ("volt", "Europe/Volgograd"),
+    ("yakst", "Asia/Yakutsk"), ("yakt", "Asia/Yakutsk"), ("yekt", "Asia/Yekaterinburg"),
 ];
 
 fn find<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
@@ -68,6 +66,12 @@ pub(super) fn rare_offset(name: &str) -> Option<i32> {
 }
 
 /// The zone of an abbreviation whose offset has changed.
-pub(super) fn changing_zone(name: &str) -> Option<Tz> {
+pub(super) fn changing_zone(name: &str) -> Option<&'static str> {
     find(CHANGING, name)
+}
+
+/// All abbreviations, in lower case.
+pub fn zone_abbreviations() -> std::collections::BTreeSet<&'static str> {
+    let fixed = COMMON.iter().chain(RARE).map(|(name, _)| *name);
+    fixed.chain(CHANGING.iter().map(|(name, _)| *name)).collect()
 }

@@ -7,10 +7,12 @@ mod citext;
 mod enums;
 mod hstore;
 mod json;
+mod ltree;
 mod numeric;
 mod records;
 mod scalars;
 mod text_search;
+mod vectors;
 
 use std::hash::{BuildHasher, RandomState};
 

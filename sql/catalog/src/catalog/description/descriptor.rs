@@ -182,15 +182,16 @@ fn acl_message(acl: &Acl) -> messages::Acl {
         column: granted.column.map(narrow),
         privileges: pack(&granted.privileges),
     };
-    messages::Acl { owner: acl.owner.clone(), grants: acl.grants.iter().map(grant).collect() }
+    let withheld = (!acl.withheld.is_empty()).then(|| pack(&acl.withheld));
+    messages::Acl { owner: acl.owner.clone(), grants: acl.grants.iter().map(grant).collect(), withheld }
 }
 
 fn read_acl(stored: Option<messages::Acl>) -> Result<Acl, Error> {
-    let messages::Acl { owner, grants } = stored.unwrap_or_default();
+    let messages::Acl { owner, grants, withheld } = stored.unwrap_or_default();
     let grants = read_all(grants, |messages::Grant { to, column, privileges }| {
         Ok(Granted { to, column: column.map(|column| column as usize), privileges: unpack(&privileges)? })
     })?;
-    Ok(Acl { owner, grants })
+    Ok(Acl { owner, grants, withheld: withheld.map(|packed| unpack(&packed)).transpose()?.unwrap_or_default() })
 }
 
 /// The kind and id under which a part is stored.
@@ -346,6 +347,7 @@ fn index_message(index: &Index) -> messages::Index {
         semantics: pack(&index.semantics),
         replaces: index.replaces,
         method: (index.method != Default::default()).then(|| pack(&index.method)),
+        exclusion: (!index.exclusion.is_empty()).then(|| pack(&index.exclusion)),
         keys: index.keys.iter().map(key_message).collect(),
     }
 }
@@ -366,6 +368,7 @@ fn read_index(stored: messages::Index) -> Result<Index, Error> {
         semantics: unpack(&stored.semantics)?,
         replaces: stored.replaces,
         method: stored.method.as_deref().map(unpack).transpose()?.unwrap_or_default(),
+        exclusion: stored.exclusion.as_deref().map(unpack).transpose()?.unwrap_or_default(),
         keys: read_all(stored.keys, read_key)?,
         statistics: None,
     })

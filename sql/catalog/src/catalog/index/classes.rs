@@ -2,7 +2,7 @@
 //!
 //! A class has no code here. It decides whether a definition is valid, and how it is shown in the catalog.
 
-use crate::parse::ddl::AccessMethod::{self, Brin, Gin, Gist, Hash, SpGist};
+use crate::parse::ddl::AccessMethod::{self, Brin, Gin, Gist, Hash, Hnsw, IvfFlat, SpGist};
 use crate::types::{Category, Extended, Type};
 
 const ANY_ARRAY: u32 = 2277;
@@ -255,4 +255,28 @@ const OF_EXTENSIONS: &[(AccessMethod, &str, &str, u32, bool)] = &[
     (Gin, "hstore", "gin_hstore_ops", 12002, true),
     (Gist, "hstore", "gist_hstore_ops", 12002, true),
     (Hash, "hstore", "hash_hstore_ops", 12002, true),
+    (Gist, "ltree", "gist_ltree_ops", 12010, true),
+    (Gist, "ltree", "gist__ltree_ops", 12011, true),
+    (Hash, "ltree", "hash_ltree_ops", 12010, true),
+    (Hnsw, "vector", "vector_l2_ops", 12004, false),
+    (Hnsw, "vector", "vector_ip_ops", 12004, false),
+    (Hnsw, "vector", "vector_cosine_ops", 12004, false),
+    (Hnsw, "vector", "vector_l1_ops", 12004, false),
+    (Hnsw, "vector", "halfvec_l2_ops", 12006, false),
+    (Hnsw, "vector", "halfvec_ip_ops", 12006, false),
+    (Hnsw, "vector", "halfvec_cosine_ops", 12006, false),
+    (Hnsw, "vector", "halfvec_l1_ops", 12006, false),
+    (Hnsw, "vector", "sparsevec_l2_ops", 12008, false),
+    (Hnsw, "vector", "sparsevec_ip_ops", 12008, false),
+    (Hnsw, "vector", "sparsevec_cosine_ops", 12008, false),
+    (Hnsw, "vector", "sparsevec_l1_ops", 12008, false),
+    (Hnsw, "vector", "bit_hamming_ops", 1560, false),
+    (Hnsw, "vector", "bit_jaccard_ops", 1560, false),
+    (IvfFlat, "vector", "vector_l2_ops", 12004, true),
+    (IvfFlat, "vector", "vector_ip_ops", 12004, false),
+    (IvfFlat, "vector", "vector_cosine_ops", 12004, false),
+    (IvfFlat, "vector", "halfvec_l2_ops", 12006, false),
+    (IvfFlat, "vector", "halfvec_ip_ops", 12006, false),
+    (IvfFlat, "vector", "halfvec_cosine_ops", 12006, false),
+    (IvfFlat, "vector", "bit_hamming_ops", 1560, false),
 ];

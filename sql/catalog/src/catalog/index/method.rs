@@ -2,7 +2,7 @@
 //!
 //! The choice follows from the definition alone, so it is part of the on-disk format and must never change.
 
-use super::{Index, IndexKey, OperatorClass};
+use super::{Index, IndexKey, OperatorClass, Role};
 use crate::catalog::{Catalog, SearchPath};
 use crate::error::{Error, SqlState};
 use crate::key;
@@ -50,11 +50,14 @@ impl Index {
     /// Whether a row has one entry per term, and not one in all. An index that stores nothing counts as inverted.
     pub fn is_inverted(&self) -> bool {
         match self.method.kind {
+            _ if self.role == Role::Exclusion => false,
             AccessMethod::Btree | AccessMethod::Hash => false,
-            AccessMethod::Gin => true,
+            // A release that gives the vector methods entries must record that in the descriptor.
+            AccessMethod::Gin | AccessMethod::Hnsw | AccessMethod::IvfFlat => true,
             AccessMethod::Brin | AccessMethod::Gist | AccessMethod::SpGist => {
                 let needs_terms = |part: &IndexKey| {
                     part.has_trigrams()
+                        || part.ty.element().is_some_and(|element| element.extended() == Some(Extended::Ltree))
                         || matches!(part.ty.extended(), Some(Extended::TsVector | Extended::TsQuery | Extended::Hstore))
                         || !key::is_supported(&part.ty)
                 };
@@ -66,6 +69,7 @@ impl Index {
     /// The terms of a part of an inverted index; `None` if the part has no entries.
     pub fn term_kind(&self, part: &IndexKey) -> Option<TermKind> {
         match &part.ty {
+            _ if self.method.kind.is_for_vectors() => None,
             Type::Text | Type::Varchar(_) if part.has_trigrams() => Some(TermKind::Trigrams),
             _ if part.has_trigrams() => None,
             Type::Extended(Extended::TsVector, _) => Some(TermKind::Lexemes),

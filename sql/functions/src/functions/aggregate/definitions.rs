@@ -1,6 +1,6 @@
 //! Declarations of the general-purpose aggregates.
 
-use super::{BitFold, BoolFold, BytesAgg, Count, StringAgg, collect, max, min, regression, sums, variance};
+use super::{BitFold, BoolFold, BytesAgg, Count, FirstValue, StringAgg, collect, max, min, regression, sums, variance};
 use crate::functions::registry::definition::{Definition, aggregate};
 use crate::value::Value;
 
@@ -103,4 +103,10 @@ pub(in crate::functions) const LEVEL_3: &[Definition] = &[
     aggregate("max(timetz) -> timetz", max),
     aggregate("min(citext) -> citext", min),
     aggregate("max(citext) -> citext", max),
+];
+
+pub(in crate::functions) const LEVEL_4: &[Definition] = &[
+    aggregate("any_value(anyelement) -> anyelement", |_| Box::new(FirstValue(Value::Null))),
+    aggregate("min(bytea) -> bytea", min),
+    aggregate("max(bytea) -> bytea", max),
 ];

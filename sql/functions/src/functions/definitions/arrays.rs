@@ -52,3 +52,12 @@ pub(super) const LEVEL_3: &[Definition] = &[
     function("arraycontained(anyarray, anyarray) -> bool", |_, a| search::contains(&a[1], &a[0])),
     function("arrayoverlap(anyarray, anyarray) -> bool", |_, a| search::overlaps(&a[0], &a[1])),
 ];
+
+pub(super) const LEVEL_4: &[Definition] = &[
+    function("array_reverse(anyarray) -> anyarray", arrays::order::reverse),
+    function("array_sort(anyarray) -> anyarray", arrays::order::sort),
+    function("array_sort(array anyarray, descending bool) -> anyarray", arrays::order::sort),
+    function("array_sort(array anyarray, descending bool, nulls_first bool) -> anyarray", arrays::order::sort),
+    function("array_shuffle(anyarray) -> anyarray", arrays::order::shuffle).volatile(),
+    function("array_sample(anyarray, int4) -> anyarray", arrays::order::sample).volatile(),
+];

@@ -128,3 +128,10 @@ pub(super) const LEVEL_3: &[Definition] = &[
     overlaps("overlaps(timestamptz, interval, timestamptz, interval) -> bool").stable(),
     overlaps("overlaps(timetz, timetz, timetz, timetz) -> bool"),
 ];
+
+pub(super) const LEVEL_4: &[Definition] = &[
+    function("date_add(timestamptz, interval) -> timestamptz", dates::shift::<false>).stable(),
+    function("date_add(timestamptz, interval, text) -> timestamptz", dates::shift::<false>),
+    function("date_subtract(timestamptz, interval) -> timestamptz", dates::shift::<true>).stable(),
+    function("date_subtract(timestamptz, interval, text) -> timestamptz", dates::shift::<true>),
+];

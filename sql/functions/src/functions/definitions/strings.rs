@@ -3,6 +3,7 @@
 use crate::functions::registry::definition::{Definition, function, operator};
 use crate::functions::strings::{binary, encodings, format, identifiers, unicode};
 use crate::functions::{hashes, pattern, regexp, strings};
+use crate::value::Value;
 
 pub(super) const LEVEL_2: &[Definition] = &[
     function("length(text) -> int4", strings::length),
@@ -88,8 +89,8 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("regexp_substr(text, text, int4, int4) -> text", regexp::regexp_substr),
     function("regexp_substr(text, text, int4, int4, text) -> text", regexp::regexp_substr),
     function("regexp_substr(text, text, int4, int4, text, int4) -> text", regexp::regexp_substr),
-    function("string_to_array(text, text) -> text[]", strings::string_to_array).stable().non_strict(),
-    function("string_to_array(text, text, text) -> text[]", strings::string_to_array).stable().non_strict(),
+    function("string_to_array(text, text) -> text[]", strings::string_to_array).non_strict(),
+    function("string_to_array(text, text, text) -> text[]", strings::string_to_array).non_strict(),
     function("concat(variadic any) -> text", strings::concat_all).stable().non_strict(),
     function("concat_ws(text) -> text", strings::concat_ws).stable().non_strict(),
     function("concat_ws(text, variadic any) -> text", strings::concat_ws).stable().non_strict(),
@@ -170,4 +171,13 @@ pub(super) const LEVEL_3: &[Definition] = &[
     operator("~>~(bpchar, bpchar) -> bool", pattern::op_bytewise_greater),
     function("string_to_table(text, text) -> setof text", strings::string_to_array).non_strict(),
     function("string_to_table(text, text, text) -> setof text", strings::string_to_array).non_strict(),
+];
+
+pub(super) const LEVEL_4: &[Definition] = &[
+    function("to_bin(int4) -> text", strings::binary::to_radix::<2>),
+    function("to_bin(int8) -> text", strings::binary::to_radix::<2>),
+    function("to_oct(int4) -> text", strings::binary::to_radix::<8>),
+    function("to_oct(int8) -> text", strings::binary::to_radix::<8>),
+    function("crc32(bytea) -> int8", |_, a| Ok(Value::Int64(crc32fast::hash(strings::bytes(&a[0])?).into()))),
+    function("crc32c(bytea) -> int8", |_, a| Ok(Value::Int64(crc32c::crc32c(strings::bytes(&a[0])?).into()))),
 ];

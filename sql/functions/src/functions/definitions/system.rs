@@ -27,7 +27,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("quote_ident(text) -> text", system::quote_ident_function),
     function("quote_literal(text) -> text", system::quote_literal_function),
     function("quote_literal(any) -> text", system::quote_literal_function).stable(),
-    function("quote_nullable(text) -> text", system::quote_nullable).stable().non_strict(),
+    function("quote_nullable(text) -> text", system::quote_nullable).non_strict(),
     function("quote_nullable(any) -> text", system::quote_nullable).stable().non_strict(),
     function("to_regclass(text) -> regclass", system::to_regclass).reads_catalog(),
     function("pg_table_is_visible(oid) -> bool", catalog::table_is_visible).reads_catalog(),
@@ -144,8 +144,8 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("pg_has_role(any, any, text) -> bool", privileges::of_role).stable(),
     function("has_column_privilege(any, any, text) -> bool", privileges::on_column).stable(),
     function("has_column_privilege(any, any, any, text) -> bool", privileges::on_column).stable(),
-    function("num_nulls(variadic any) -> int4", system::num_nulls).stable().non_strict(),
-    function("num_nonnulls(variadic any) -> int4", system::num_nonnulls).stable().non_strict(),
+    function("num_nulls(variadic any) -> int4", system::num_nulls).non_strict(),
+    function("num_nonnulls(variadic any) -> int4", system::num_nonnulls).non_strict(),
     typed("pg_typeof(any) -> regtype", |_, function, _| Ok(Value::Oid(function.arguments[0].oid())))
         .stable()
         .non_strict(),

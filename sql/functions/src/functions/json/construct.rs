@@ -277,6 +277,12 @@ pub(super) fn aggregate_array(context: Context<'_>, function: &FunctionSig, a: &
     writer.finish("]", function)
 }
 
+pub(super) fn aggregate_without_nulls(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+    let rows = a[0].as_array()?;
+    let kept = rows.values().iter().filter(|value| !value.is_null()).cloned().collect();
+    aggregate_array(context, function, &[crate::value::Array::new(rows.element_type().clone(), kept).into()])
+}
+
 pub(super) fn aggregate_object(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
     let mut writer = Writer::new(context, "{ ");
     for (n, row) in a[0].as_array()?.values().iter().enumerate() {

@@ -85,6 +85,19 @@ pub(in crate::functions) const fn collecting(signature: &'static str, finish: Ty
     define(signature, Implementation::Collecting(finish))
 }
 
+/// The same declarations, each of which exists only after CREATE EXTENSION.
+pub(in crate::functions) const fn of_extension<const N: usize>(
+    name: &'static str,
+    mut definitions: [Definition; N],
+) -> [Definition; N] {
+    let mut at = 0;
+    while at < N {
+        definitions[at] = definitions[at].extension(name);
+        at += 1;
+    }
+    definitions
+}
+
 impl Definition {
     /// The result depends on the session or the statement.
     pub const fn stable(self) -> Definition {

@@ -181,6 +181,12 @@ impl Procedure {
         matches!(self.definition.implementation, Implementation::Aggregate(_) | Implementation::Collecting(_))
     }
 
+    /// Whether a database's own routine of this name comes first, unless the search path lists `pg_catalog`. Databases
+    /// may have defined what release 0.3 and PostgreSQL 15 lack.
+    pub fn yields_to_routines(&self) -> bool {
+        self.feature_level > 3 && self.extension().is_none() && !self.name.starts_with("pg_")
+    }
+
     /// Whether it is a scalar or set-returning function.
     pub fn is_function(&self) -> bool {
         matches!(self.definition.implementation, Implementation::Function(_) | Implementation::Typed(_))

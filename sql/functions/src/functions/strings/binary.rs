@@ -85,3 +85,12 @@ pub(in crate::functions) fn overlay(_: Context<'_>, a: &[Value]) -> Result<Value
     bounded(before + new.len() + data.len() - after)?;
     Ok(Value::bytes([&data[..before], new, &data[after..]].concat()))
 }
+
+/// `to_bin` and `to_oct`. A negative number appears in two's complement.
+pub(in crate::functions) fn to_radix<const RADIX: u8>(_: super::Context<'_>, a: &[Value]) -> super::Result<Value> {
+    let bits = match &a[0] {
+        Value::Int32(number) => number.cast_unsigned().into(),
+        other => super::int(other)?.cast_unsigned(),
+    };
+    Ok(Value::text(if RADIX == 2 { format!("{bits:b}") } else { format!("{bits:o}") }))
+}

@@ -14,11 +14,14 @@ pub enum AccessMethod {
     Gin,
     SpGist,
     Brin,
+    Hnsw,
+    IvfFlat,
 }
 
 impl AccessMethod {
     /// All of them.
-    pub const ALL: [AccessMethod; 6] = [Self::Btree, Self::Hash, Self::Gist, Self::Gin, Self::SpGist, Self::Brin];
+    pub const ALL: [AccessMethod; 8] =
+        [Self::Btree, Self::Hash, Self::Gist, Self::Gin, Self::SpGist, Self::Brin, Self::Hnsw, Self::IvfFlat];
 
     fn properties(self) -> (u32, &'static str, &'static str) {
         match self {
@@ -28,7 +31,14 @@ impl AccessMethod {
             AccessMethod::Gin => (2742, "gin", "ginhandler"),
             AccessMethod::SpGist => (4000, "spgist", "spghandler"),
             AccessMethod::Brin => (3580, "brin", "brinhandler"),
+            AccessMethod::Hnsw => (15_900, "hnsw", "hnswhandler"),
+            AccessMethod::IvfFlat => (15_901, "ivfflat", "ivfflathandler"),
         }
+    }
+
+    /// Whether it belongs to the extension `vector`.
+    pub fn is_for_vectors(self) -> bool {
+        matches!(self, AccessMethod::Hnsw | AccessMethod::IvfFlat)
     }
 
     /// Its OID in `pg_am`.

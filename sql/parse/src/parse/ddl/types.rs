@@ -90,7 +90,8 @@ fn require_check(constraint: &ConstraintDefinition) -> Result<(), Error> {
     let kind = match constraint.rule {
         Rule::Check(_) if constraint.timing == Timing::NotDeferrable => return Ok(()),
         Rule::Check(_) => return Err(Error::unsupported("a deferrable constraint on a domain", "")),
-        Rule::PrimaryKey(_) => "primary key",
+        Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) => "primary key",
+        Rule::Exclude(..) => "exclusion",
         Rule::Unique(_) | Rule::UniqueUsingIndex(_) => "unique",
         Rule::ForeignKey(_) => "foreign key",
     };

@@ -29,7 +29,6 @@ const OBJECT_KINDS: &[&str] = &[
     "PUBLICATION",
     "RULE",
     "SERVER",
-    "STATISTICS",
     "SUBSCRIPTION",
     "TABLESPACE",
     "TEXT SEARCH CONFIGURATION",

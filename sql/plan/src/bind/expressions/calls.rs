@@ -13,7 +13,7 @@ use crate::cast::{CastContext, resolve_cast};
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    Argument, BinaryOp, Call, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, resolve_binary,
+    Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, resolve_binary,
     resolve_call, text_of_collation_key,
 };
 use crate::logical::corrections::regex::regex_flags;
@@ -137,11 +137,35 @@ impl Binder<'_> {
                 let test = self.call_over("is_normalized", &[expr, &form])?;
                 Ok(if *negated { Typed::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
             }
+            ast::Expr::IsJson { expr, kind, unique_keys, negated } => {
+                let has_unique_keys = *unique_keys == Some(ast::JsonKeyUniqueness::WithUniqueKeys);
+                let test = self.is_json(expr, kind.as_ref(), has_unique_keys)?;
+                Ok(if *negated { Typed::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
+            }
             ast::Expr::GroupingSets(_) | ast::Expr::Cube(_) | ast::Expr::Rollup(_) => {
                 Err(Error::unsupported("GROUPING SETS", "Use one GROUP BY a statement."))
             }
             other => Err(Error::unsupported(format_args!("the expression {other}"), "")),
         }
+    }
+
+    fn is_json(
+        &mut self,
+        operand: &ast::Expr,
+        kind: Option<&ast::JsonPredicateType>,
+        unique: bool,
+    ) -> Result<Typed, Error> {
+        let operand = self.expression(operand)?;
+        if !operand.ty.is_string() && !matches!(operand.ty, Type::Unknown | Type::JSON | Type::JSONB) {
+            let message = format!("cannot use type {} in IS JSON predicate", operand.ty.plain_name());
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        let kind = Value::text(kind.map(|kind| kind.to_string().to_lowercase()).unwrap_or_default());
+        let text = Typed::new(self.coerce(operand, &Type::Text, CastContext::Explicit)?, Type::Text);
+        self.call(
+            IS_JSON,
+            vec![text, Typed::new(Expr::Constant(kind), Type::Text), Typed::new(Expr::boolean(unique), Type::Bool)],
+        )
     }
 
     /// `substr` is `substring` without the overloads for patterns. Definitions may rely on those, because releases up
@@ -235,6 +259,10 @@ impl Binder<'_> {
             && let Some(mapping) = collated_case_mapping(name).filter(|_| function.arguments == [Type::Text])
         {
             return Ok(with_collation(mapping, arguments.remove(0), &collation));
+        }
+        if name == "array_sort" && collation.for_column().is_some() {
+            let hint = "Use ARRAY(SELECT e FROM unnest(…) AS e ORDER BY e), or add COLLATE \"C\".";
+            return Err(Error::unsupported("array_sort in an ICU collation", hint));
         }
         if matches!(name, "array_append" | "array_prepend") {
             for (argument, ty) in arguments.iter_mut().zip(&function.arguments) {
@@ -577,7 +605,12 @@ impl Binder<'_> {
     }
 
     /// `operand IN (query)`. A short answer of a query on its own is worked out once, as an array; what may be long is left to a join.
-    fn in_subquery(&mut self, operand: &ast::Expr, query: &ast::Query, negated: bool) -> Result<Typed, Error> {
+    pub(super) fn in_subquery(
+        &mut self,
+        operand: &ast::Expr,
+        query: &ast::Query,
+        negated: bool,
+    ) -> Result<Typed, Error> {
         let operands = match row_items(operand) {
             Some(items) => self.row_values(&items)?,
             None => vec![self.expression(operand)?],

@@ -7,6 +7,7 @@ use super::collation::Collation;
 use super::literals::{number, or_empty, text_of};
 use super::records::row_items;
 use crate::bind::binder::{Binder, Typed};
+use crate::bind::writes::assignment::has_several_columns;
 use crate::bind::writes::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
@@ -47,6 +48,14 @@ impl Binder<'_> {
             ast::Expr::BinaryOp { left, op: BinaryOperator::Overlaps, right } => self.overlaps(left, right),
             ast::Expr::BinaryOp { left, op, right } => {
                 let op = binary_operator(op)?;
+                if op.is_comparison()
+                    && let ast::Expr::Subquery(query) = unnested(right)
+                    && let Some(items) = row_items(left).filter(|_| has_several_columns(query))
+                {
+                    let left = self.row_values(&items)?;
+                    let right = self.subquery_row(query, left.len())?;
+                    return self.row_comparison(op, left.into_iter().zip(right).collect());
+                }
                 if op.is_comparison()
                     && let Some(pairs) = self.row_pairs(left, right)?
                 {
@@ -119,6 +128,13 @@ impl Binder<'_> {
             ast::Expr::AtTimeZone { timestamp, time_zone } => {
                 let (timestamp, zone) = (self.expression(timestamp)?, self.expression(time_zone)?);
                 self.binary(BinaryOp::AtTimeZone, timestamp, zone)
+            }
+            ast::Expr::AnyOp { left, compare_op: op @ BinaryOperator::Eq, right, .. }
+            | ast::Expr::AllOp { left, compare_op: op @ BinaryOperator::NotEq, right }
+                if matches!(unnested(right), ast::Expr::Subquery(query) if has_several_columns(query)) =>
+            {
+                let ast::Expr::Subquery(query) = unnested(right) else { unreachable!("the guard has checked it") };
+                self.in_subquery(left, query, *op == BinaryOperator::NotEq)
             }
             ast::Expr::AnyOp { left, compare_op, right, .. } => self.quantified(left, compare_op, right, false),
             ast::Expr::AllOp { left, compare_op, right } => self.quantified(left, compare_op, right, true),
@@ -352,11 +368,24 @@ impl Binder<'_> {
             let ty = common_type("IN", &types)?;
             operand = Typed::new(self.coerce(operand, &ty, CastContext::Implicit)?, ty);
         }
-        let list = values
-            .drain(..)
+        let list = self
+            .with_common_list_type(&operand.ty, values)?
+            .into_iter()
             .map(|value| self.comparison(BinaryOp::Equal, &operand, value))
             .collect::<Result<_, _>>()?;
         Ok(Typed::new(Expr::In { operand: Box::new(operand.expr), list, negated }, Type::Bool))
+    }
+
+    /// Gives the untyped items of an IN list the common type of the operand and of the items that use no column.
+    fn with_common_list_type(&mut self, operand: &Type, values: Vec<Typed>) -> Result<Vec<Typed>, Error> {
+        let fixed = values.iter().filter(|value| !value.expr.uses_columns()).map(|value| &value.ty);
+        let common = common_type("IN", &distinct_runs([operand].into_iter().chain(fixed)));
+        let Some(ty) = common.ok().filter(|ty| !ty.same_base(operand)).map(|ty| ty.base()) else { return Ok(values) };
+        let typed = |value: Typed| match value.ty {
+            Type::Unknown => Ok(Typed::new(self.coerce(value, &ty, CastContext::Implicit)?, ty.clone())),
+            _ => Ok(value),
+        };
+        values.into_iter().map(typed).collect()
     }
 
     /// The corresponding items of two row constructors; `None` unless both operands are row constructors.

@@ -300,8 +300,13 @@ impl Binder<'_> {
         let types = Vec::from_iter(given.values.iter().map(|value| value.ty.clone()));
         let domains = Vec::from_iter(given.values.iter().map(|value| value.declaration.domain()));
         let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
-        let built_in_rank =
-            |found: &Procedure| (!name.excludes_built_ins && self.is_installed(found)).then(|| rank("pg_catalog"));
+        // A pinned routine was chosen when its caller was defined.
+        let lists_built_ins =
+            name.schema.is_some() || (self.views.pinned.is_none() && self.relied_path()?.lists_built_ins());
+        let built_in_rank = |found: &Procedure| {
+            let is_candidate = self.is_installed(found) && (lists_built_ins || !found.yields_to_routines());
+            (is_candidate && !name.excludes_built_ins).then(|| rank("pg_catalog"))
+        };
         let reworded = |error| if kind == RoutineKind::Procedure { of_procedure(error) } else { error };
         match choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)? {
             Chosen::Nothing if name.excludes_built_ins => Err(reworded(undefined_function(&name.written(), call))),

@@ -84,7 +84,7 @@ impl Binder<'_> {
         let is_candidate = |at: &usize| {
             let relation = &level.relations[*at];
             let is_view = self.catalog.table_by_id(relation.table).is_some_and(|table| !table.has_storage());
-            (relation.named.is_some() || (name == "tableoid" && relation.system_oid.is_some()))
+            (relation.named.is_some() || (matches!(name, "tableoid" | "xmin") && relation.system_oid.is_some()))
                 && !is_view
                 && !level.is_behind_alias(*at)
                 && alias.is_none_or(|alias| relation.alias == *alias)
@@ -117,6 +117,10 @@ impl Binder<'_> {
             }
             ("ctid", Some(table), _) if !table.needs_row_key() || !is_returning => {
                 Ok(Some(level.ctid(relation, table, position)))
+            }
+            // Tools select it to notice changes of an object. No transaction wrote these rows.
+            ("xmin", ..) if found.system_oid.is_some() => {
+                Ok(Some(Typed::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), Type::Oid)))
             }
             ("xmax", _, Some(xmax)) if is_returning && distance == 0 => Ok(Some(Typed::new(xmax.clone(), Type::Int64))),
             _ => {

@@ -101,7 +101,7 @@ impl<'a> Binder<'a> {
     /// The name of a type as the session would write it, with its modifier.
     pub(crate) fn visible_type_name(&self, ty: &Type) -> String {
         match (self.catalog.type_by_oid(ty.oid()), self.context.search_path()) {
-            (Some(found), Ok(path)) => self.catalog.visible_type_name(&path, found),
+            (Some(found), Ok(path)) => self.catalog.visible_type_name(&path, found.with_modifier(ty.modifier())),
             _ => ty.to_string(),
         }
     }

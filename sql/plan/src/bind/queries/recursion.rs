@@ -9,7 +9,7 @@ use sqlparser::ast::{self, JoinOperator, SetExpr, SetOperator, SetQuantifier, Ta
 
 use crate::bind::binder::Binder;
 use crate::error::{Error, SqlState};
-use crate::functions::is_aggregate;
+use crate::functions::{Procedure, overloads};
 use crate::parse::fold;
 use crate::parse::syntax::{Visited, Walk};
 
@@ -275,7 +275,8 @@ impl References {
                 if open_queries == 0 && aggregate.is_none() && call.over.is_none() =>
             {
                 let name = call.name.0.last().and_then(|part| part.as_ident());
-                aggregate = name.filter(|name| is_aggregate(&fold(name))).cloned();
+                let is_aggregate = |it: &Procedure| it.is_aggregate() && !it.yields_to_routines();
+                aggregate = name.filter(|name| overloads(&fold(name)).iter().any(is_aggregate)).cloned();
             }
             _ => {}
         });

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use sqlparser::ast::{self, SetExpr};
 use target::AssignmentTarget;
 
-use crate::bind::binder::Binder;
+use crate::bind::binder::{Binder, Typed};
 use crate::bind::expressions::operators::unnested;
 use crate::error::Error;
 use crate::logical::expression::Expr;
@@ -19,22 +19,51 @@ use crate::parse::parse_expression;
 use crate::parse::syntax::DeepCopy;
 
 impl Binder<'_> {
-    /// One of several columns that a subquery gives. Each asks it again, so it must give the same.
+    /// One of several columns that a subquery gives.
     pub(crate) fn assigned_of_row(&mut self, value: &ast::Expr, target: &AssignmentTarget) -> Result<Expr, Error> {
-        let (before, ctes) = (self.prerequisites.len(), self.ctes.len());
-        let typed = self.expression(value)?;
-        let assigned = self.assign_to(typed, target)?;
-        let differs = |first: &BoundPrerequisite| first.query().is_some_and(|plan| plan.is_volatile());
-        if is_volatile(&assigned)
-            || self.prerequisites[before..].iter().any(differs)
-            || self.ctes[ctes..].iter().any(|cte| cte.plan.is_volatile())
-        {
-            return Err(Error::unsupported(
+        let refusal = || {
+            Error::unsupported(
                 "a multiple-column assignment from a volatile subquery",
                 "Assign the columns one by one.",
+            )
+        };
+        let typed = self.repeatable(value)?.ok_or_else(refusal)?;
+        self.assign_to(typed, target)
+    }
+
+    /// The columns of a subquery that is compared with a row of `width` values.
+    pub(crate) fn subquery_row(&mut self, query: &ast::Query, width: usize) -> Result<Vec<Typed>, Error> {
+        let problem = match width_of(&query.body) {
+            Some(given) if given == width => None,
+            Some(given) => {
+                Some(Error::syntax(format!("subquery has too {} columns", if given < width { "few" } else { "many" })))
+            }
+            None => Some(Error::unsupported("comparing a row with SELECT *", "Name the columns.")),
+        };
+        problem.map_or(Ok(()), Err)?;
+        let refusal = || Error::unsupported("comparing a row with a volatile subquery", "Put the subquery in FROM.");
+        // Each column binds the subquery again, so nesting would take exponential time.
+        if std::mem::replace(&mut self.is_in_compared_subquery, true) {
+            return Err(Error::unsupported(
+                "nesting comparisons of a row with a subquery",
+                "Put the subquery in FROM.",
             ));
         }
-        Ok(assigned)
+        let columns = (0..width).map(|place| self.repeatable(&column_of(query, place, width)?)?.ok_or_else(refusal));
+        let columns = columns.collect();
+        self.is_in_compared_subquery = false;
+        columns
+    }
+
+    /// Binds one column of a subquery; `None` if it is volatile, because each column runs the subquery again.
+    fn repeatable(&mut self, value: &ast::Expr) -> Result<Option<Typed>, Error> {
+        let (before, ctes) = (self.prerequisites.len(), self.ctes.len());
+        let typed = self.expression(value)?;
+        let differs = |first: &BoundPrerequisite| first.query().is_some_and(|plan| plan.is_volatile());
+        let may_differ = is_volatile(&typed.expr)
+            || self.prerequisites[before..].iter().any(differs)
+            || self.ctes[ctes..].iter().any(|cte| cte.plan.is_volatile());
+        Ok((!may_differ).then_some(typed))
     }
 }
 
@@ -96,6 +125,11 @@ fn column_of(query: &ast::Query, place: usize, width: usize) -> Result<ast::Expr
         return Ok(made);
     }
     Err(Error::internal("a subquery was read as something else"))
+}
+
+/// Whether the text of a query shows that it has more than one column.
+pub(crate) fn has_several_columns(query: &ast::Query) -> bool {
+    width_of(&query.body).is_some_and(|width| width > 1)
 }
 
 /// How many columns a query gives; `None` if that cannot be told from its text alone.

@@ -113,7 +113,7 @@ impl Binder<'_> {
                 let source = below.try_fold(index, |index, table| table.inherited_from(index));
                 is_for_any || upsert.arbiters.iter().any(|arbiter| Some(arbiter.index.id) == source)
             };
-            let indexes = table.visible_indexes().filter(|it| it.unique && !it.building && is_arbiter(it.id));
+            let indexes = table.visible_indexes().filter(|it| it.can_arbitrate() && is_arbiter(it.id));
             let arbiters: Vec<BoundIndex> = indexes.map(|it| self.bound_index(table, &it)).collect::<Result<_, _>>()?;
             refuse_deferrable(&arbiters)?;
             Ok(BoundUpsert { arbiters, ..upsert.clone() })

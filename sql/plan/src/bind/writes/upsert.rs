@@ -59,7 +59,7 @@ impl Binder<'_> {
     ) -> Result<BoundUpsert, Error> {
         let unique = table
             .visible_indexes()
-            .filter(|index| index.unique && !index.building && self.catalog.is_index_complete(table, index.id));
+            .filter(|index| index.can_arbitrate() && self.catalog.is_index_complete(table, index.id));
         let mut arbiters = unique.map(|index| self.bound_index(table, &index)).collect::<Result<Vec<_>, _>>()?;
         // Whether a row conflicts reveals the values in the columns of the conflict target.
         let target_columns = Named::default();
@@ -90,6 +90,10 @@ impl Binder<'_> {
         let ast::OnConflictAction::DoUpdate(update) = &conflict.action else {
             return Ok(BoundUpsert { arbiters, new_row: None, filter: None });
         };
+        if arbiters.iter().any(|arbiter| !arbiter.index.unique) {
+            let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
         self.level = Level::new(Some(self.written_relation(table, alias)), Clause::Set);
         self.level.use_all();
         let excluded = self.written_relation(table, Some("excluded".to_owned()));
@@ -124,6 +128,7 @@ impl Binder<'_> {
                 .transpose()?,
         );
         let within = |some: &[Expr], all: &[Expr]| some.iter().all(|key| all.iter().any(|other| same(key, other)));
+        indexes.retain(|index| index.index.unique);
         indexes.retain(|index| {
             let fits = |index: &BoundIndex| {
                 within(&keys, &index.keys) && within(&index.keys, &keys) && implies(&given, &index.predicate)

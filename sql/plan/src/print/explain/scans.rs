@@ -94,6 +94,9 @@ impl Describer<'_> {
                 let shown = if columns.is_empty() { "none".to_owned() } else { columns.join(", ") };
                 node.line(format!("Columns (from the replicas): {shown}"), "Replica Columns", columns);
             }
+            if pushed.top_n {
+                node.line("Top-N sort (at the replicas)", "Replica Top-N", true);
+            }
             if plan.limit.is_some() && plan.streams() && local.is_empty() && !remote.is_empty() {
                 node.line("Limit (at the replicas)", "Replica Limit", true);
             }

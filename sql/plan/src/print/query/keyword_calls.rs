@@ -25,6 +25,15 @@ impl Printer<'_> {
                 let text = format!("({} IS {form}NORMALIZED)", self.typed_operand(expr, &Type::Text)?);
                 return Some(if *negated { (format!("NOT {text}"), Rank::And) } else { (text, Rank::Atom) });
             }
+            E::IsJson { expr, kind, unique_keys, negated } => {
+                let kind = kind.filter(|kind| *kind != ast::JsonPredicateType::Value).map(|kind| format!(" {kind}"));
+                let keys = unique_keys
+                    .filter(|keys| *keys == ast::JsonKeyUniqueness::WithUniqueKeys)
+                    .map(|it| format!(" {it}"));
+                let clauses = String::from_iter(kind.into_iter().chain(keys));
+                let text = format!("({} IS JSON{clauses})", self.typed_operand(expr, &Type::Text)?);
+                return Some(if *negated { (format!("NOT {text}"), Rank::And) } else { (text, Rank::Atom) });
+            }
             E::Overlay { expr: text, overlay_what, overlay_from, overlay_for } => {
                 let ty = self.bind(expr)?.ty;
                 let (text, new) = (self.literal_as(text, &ty)?, self.literal_as(overlay_what, &ty)?);

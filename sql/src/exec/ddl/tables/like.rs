@@ -114,12 +114,19 @@ impl Editor<'_> {
             unique: index.unique,
             nulls_not_distinct: index.nulls_not_distinct,
             global: index.global,
-            keys: index.keys.iter().map(element).collect(),
+            keys: index.written_order().into_iter().map(|at| &index.keys[at]).map(element).collect(),
             include: index.include.iter().copied().map(name_of).collect(),
             predicate: index.predicate.as_deref().map(|text| self.as_written(text)),
         };
         let rule = match index.role {
-            Role::Primary => Rule::PrimaryKey(index.keys.iter().filter_map(IndexKey::column).map(name_of).collect()),
+            Role::Primary => {
+                let columns = index.keys.iter().filter_map(IndexKey::column).map(name_of).collect();
+                Rule::PrimaryKey { columns, include: Vec::new() }
+            }
+            Role::Exclusion => {
+                let operators = index.written_order().into_iter().map(|at| index.exclusion[at].symbol.clone());
+                Rule::Exclude(definition, operators.collect())
+            }
             Role::Unique => Rule::Unique(definition),
             Role::Plain | Role::Anchor => {
                 let table = self.table(id);

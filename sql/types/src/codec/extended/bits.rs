@@ -53,6 +53,11 @@ impl BitString {
         Ok(BitString { bytes, length, is_varying: false })
     }
 
+    /// Its bits, eight to a byte and padded with zeros.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// The same bits as a value of `ty`, whatever its length.
     pub fn typed(self, ty: &Type) -> BitString {
         BitString { is_varying: ty.extended() == Some(Extended::VarBit), ..self }

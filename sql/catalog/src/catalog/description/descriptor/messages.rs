@@ -76,6 +76,9 @@ pub(super) struct Acl {
     pub owner: Option<String>,
     #[prost(message, repeated, tag = "2")]
     pub grants: Vec<Grant>,
+    /// The privileges that the owner has revoked from itself, if any.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub withheld: Option<Vec<u8>>,
 }
 
 /// The privileges of one role, or of PUBLIC.
@@ -228,6 +231,9 @@ pub(super) struct Index {
     /// Absent for btree.
     #[prost(bytes = "vec", optional, tag = "20")]
     pub method: Option<Vec<u8>>,
+    /// Present for an exclusion constraint.
+    #[prost(bytes = "vec", optional, tag = "21")]
+    pub exclusion: Option<Vec<u8>>,
 }
 
 /// A key part: the expression if there is one, else the column.

@@ -29,7 +29,8 @@ fn semantics(rng: &mut StdRng) -> Semantics {
 fn acl(rng: &mut StdRng) -> Acl {
     let column = rng.random_bool(0.5).then_some(0);
     let grants = vec![Granted { to: optional_text(rng), column, privileges: Privileges::SELECT | Privileges::USAGE }];
-    Acl { owner: optional_text(rng), grants }
+    let withheld = grants.first().map(|first: &Granted| first.privileges).unwrap_or_default();
+    Acl { owner: optional_text(rng), grants, withheld }
 }
 
 fn index(rng: &mut StdRng) -> Index {
@@ -56,6 +57,9 @@ fn index(rng: &mut StdRng) -> Index {
         statistics: None,
         semantics: semantics(rng),
         replaces: rng.random_bool(0.5).then_some(0),
+        exclusion: Vec::from_iter(
+            optional_text(rng).map(|symbol| crate::catalog::ExclusionOperator { symbol, position: 0 }),
+        ),
         method: crate::parse::ddl::IndexMethod {
             kind: crate::parse::ddl::AccessMethod::ALL[rng.random_range(0..6)],
             options: optional_text(rng).map(|value| ("fastupdate".to_owned(), value)).into_iter().collect(),
