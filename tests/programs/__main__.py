@@ -45,9 +45,10 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("give --quorate BINARY or --postgres")
     arguments.unselected = set(known) - set(arguments.programs or known)
     arguments.programs = [name for name in known if name not in arguments.unselected]
-    # The recipe `migrate` runs Quorate's binary as a client, and needs a grid as its target.
+    # The recipe `migrate` runs Quorate's binary as a client, and needs a grid as its target. The recipe `langchain`
+    # needs pgvector, which Debian 12's PostgreSQL lacks.
     if arguments.postgres or arguments.round_trip:
-        arguments.programs = [name for name in arguments.programs if name != "migrate"]
+        arguments.programs = [name for name in arguments.programs if name not in ("migrate", "langchain")]
     else:
         os.environ["PATH"] = os.pathsep.join([str(arguments.quorate.absolute().parent), os.environ["PATH"]])
     return arguments
