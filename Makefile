@@ -10,6 +10,7 @@
 #   make suites   the test suites of Django and SQLAlchemy; fails below 97 %                (ARGS="--library django …")
 #   make regress  PostgreSQL's regression files on both servers; a regression fails         (ARGS="join --update …")
 #   make specs    PostgreSQL's isolation specs on both servers at READ COMMITTED; a score   (ARGS="fk-deadlock …")
+#   make catalogs catalogs, settings and functions beside PostgreSQL's; a change fails      (ARGS="--update")
 #   make queries  generated queries on both servers; a different answer fails               (ARGS="--seed 7 --case 12 …")
 #   make bench    pgbench and sysbench beside PostgreSQL and etcd; neighbours; TLS          (ARGS="--short …")
 #   make compare  pgbench and TPC-H against this program and another one, in turn           (ARGS="--baseline PROGRAM …")
@@ -23,6 +24,7 @@
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
 #   make bench-triggers the CPU time of an UPDATE with row triggers, beside PostgreSQL      (ARGS="--rows 200000 …")
+#   make bench-vectors  the CPU time of an exact vector search, beside pgvector             (ARGS="--dimensions 384 …")
 #   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
@@ -133,9 +135,9 @@ suites: build
 regress: build
 	@exec tests/regress/run --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: specs
-specs: build
-	@exec tests/regress/run specs --quorate "$(BIN)/quorate" $(ARGS)
+.PHONY: specs catalogs
+specs catalogs: build
+	@exec tests/regress/run $@ --quorate "$(BIN)/quorate" $(ARGS)
 
 # The cheapest checks come first.
 .PHONY: check check-text check-clippy check-docs
@@ -187,8 +189,8 @@ bench-instructions: build
 	@scripts/install-prerequisites bench
 	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-round-trips
-bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-round-trips: bench-%: build
+.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips
+bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: bench-tpch
