@@ -30,6 +30,8 @@ BLOCKED_MAX = 1.5
 UNSUPPORTED = {"0A000", "42601", "42704", "42883", "42P01"}
 # Specs set this to choose the victim of a deadlock. Quorate has no such setting.
 DEADLOCK_TIMEOUT = re.compile(r"SET deadlock_timeout = '\w+';?")
+# Without the grant, steps under another role would agree merely by finding no table.
+RESET_SCHEMA = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC"
 VERDICTS = ("equal", "different", "unsupported")
 
 
@@ -109,7 +111,7 @@ def play_steps(spec: Spec, permutation: Permutation, players: list[Player]) -> l
 def play(spec: Spec, permutation: Permutation, database: Database) -> list[Outcome]:
     with contextlib.ExitStack() as cleanup:
         control = cleanup.enter_context(contextlib.closing(Session(database)))
-        cleanup.callback(control.command, "DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+        cleanup.callback(control.command, RESET_SCHEMA)
         for sql in spec.control.setup:
             if sqlstate := control.command(sql).sqlstate:
                 control.command("ROLLBACK")
