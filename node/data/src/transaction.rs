@@ -707,6 +707,9 @@ impl Transaction for SessionTransaction {
         // Only a transaction with a record can be looked up. For others, a participant that never saw them would report
         // "aborted".
         let recorded = if self.recorded { Some(self.txn.id().0) } else { None };
+        if self.weak.is_some() && !self.recorded && self.altered.is_none() {
+            self.txn.allow_new_id();
+        }
         let committed = self.txn.commit().await.inspect_err(|error| self.database.held.note(error));
         if let Ok(Some(at)) = committed {
             self.database.durability.note_commit(at);

@@ -56,11 +56,14 @@ async fn a_leader_move_and_a_drain_keep_all_locks_and_fail_no_transaction() {
 async fn a_block_whose_locks_died_with_their_leader_commits_if_its_rows_are_unchanged() {
     let mut grid = start().await;
     let leader = grid.leader(1).await;
-    let mut holder = grid.session(leader % 3 + 1);
+    let (mut holder, mut overtaken) = (grid.session(leader % 3 + 1), grid.session(leader % 3 + 1));
     holder.batch("BEGIN; UPDATE p SET n = 1 WHERE id = 1; INSERT INTO c VALUES (4)").await.unwrap();
-    holder.batch("SELECT FROM p WHERE id = 5 FOR UPDATE").await.unwrap();
+    holder.batch("SELECT FROM p WHERE id = 5 FOR UPDATE; SELECT FROM p WHERE id = 3 FOR KEY SHARE").await.unwrap();
+    overtaken.batch("BEGIN; SELECT FROM p WHERE id = 2 FOR KEY SHARE").await.unwrap();
     grid.kill(leader);
     holder.batch("UPDATE p SET n = 2 WHERE id = 5; COMMIT").await.unwrap();
+    holder.batch("DELETE FROM p WHERE id = 2").await.unwrap();
+    assert_eq!(overtaken.refused("INSERT INTO bulk VALUES ('2 exists'); COMMIT").await, "40001");
     assert_eq!(holder.number("SELECT sum(n) FROM p").await.unwrap(), 3);
     grid.restart(leader);
     grid.settled().await;

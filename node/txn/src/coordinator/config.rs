@@ -80,6 +80,8 @@ pub struct Breaks {
     pub lock_order: bool,
     /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30).
     pub scanned: bool,
+    /// Commit again without validating the rows of lost key shares (rule 31).
+    pub key_shares: bool,
 }
 
 impl Default for Config {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::spans::{SPANS_SEARCHED_MAX, SPANS_SMALL, SpanSet};
+use crate::clock::Timestamp;
 use crate::protocol::{LockClaims, LockMode, LockRelease, Search, Span, Tenure, is_system_key};
 
 /// A longer log is made permanent.
@@ -62,6 +63,8 @@ pub(crate) struct ReadSet {
     guards: BTreeSet<Bytes>,
     /// The tenure that the commit relies on.
     pub(crate) tenure: Option<Tenure>,
+    /// The oldest snapshot at which a client was shown a row under a key share.
+    key_shared_since: Option<Timestamp>,
     /// The tenure in which the first row was locked for removal.
     removal_tenure: Option<Tenure>,
     /// The commit relies on that tenure too.
@@ -151,6 +154,27 @@ impl ReadSet {
             self.key_share_bytes += key.len();
             self.add(false, Entry::KeyShare(key.clone()));
         }
+    }
+
+    /// Has the commit rely on the key shares of a response. An older tenure stays, since its loss must be noticed.
+    pub(crate) fn rely_on_key_shares(&mut self, tenure: Option<Tenure>, snapshot: Timestamp) {
+        self.tenure = self.tenure.or(tenure);
+        self.key_shared_since = Some(self.key_shared_since.map_or(snapshot, |since| since.min(snapshot)));
+    }
+
+    /// Whether the commit relies on locks that no validation can replace.
+    pub(crate) fn needs_locks(&self) -> bool {
+        !self.guards.is_empty()
+            || self.has_unclaimed_key_shares()
+            || (self.relies_on_removals && self.removal_tenure.is_some())
+    }
+
+    /// Stops relying on the tenure, and adds the rows of its key shares to the reads. Returns their spans, and the
+    /// snapshot from which they must be unchanged.
+    pub(crate) fn read_key_shares(&mut self) -> Option<(Timestamp, Vec<Span>)> {
+        let since = self.tenure.take().and(self.key_shared_since.take())?;
+        self.key_shares.iter().for_each(|key| self.permanent.point(key.clone()));
+        Some((since, self.key_shares.iter().cloned().map(Span::key).collect()))
     }
 
     /// Whether some key share rests on the tenure alone.

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::ReplicaSet;
 use super::locks::{HeldLocks, LockTable};
 use super::read::leader;
 use super::state::{State, Wait};
+use super::{Breaks, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Command, Upkeep};
 use crate::protocol::Term;
@@ -53,9 +53,10 @@ impl State {
     }
 
     /// The lock table with which this element begins to lead in `term`.
-    pub(crate) fn inherited_locks(&mut self, term: Term) -> LockTable {
+    pub(crate) fn inherited_locks(&mut self, term: Term, breaks: &Breaks) -> LockTable {
         let mut table = LockTable::default();
-        let export = self.lock_export.take().filter(|export| export.term + 1 == term && self.logged <= export.last);
+        let is_final = |export: &LockExport| export.term + 1 == term && self.logged <= export.last;
+        let export = self.lock_export.take().filter(|export| is_final(export) || breaks.stale_locks);
         export.into_iter().flat_map(|export| export.locks).for_each(|locks| table.import(locks));
         table
     }

@@ -203,6 +203,8 @@ pub struct Breaks {
     pub system_index: bool,
     /// Commit although a guard or a key share was lost (rule 31).
     pub tenure: bool,
+    /// Import locks although their old leader, or another, has served since it exported them (rule 31).
+    pub stale_locks: bool,
 }
 
 impl Breaks {

@@ -356,7 +356,7 @@ impl State {
         // Above everything the log says and everything an earlier leader has promised.
         let last = if breaks.horizon { self.logged } else { self.logged.max(self.horizon) };
         clock.merge(last);
-        let mut locks = self.inherited_locks(term);
+        let mut locks = self.inherited_locks(term, breaks);
         for (txn, prepared) in &self.prepared {
             prepared.key_shares.iter().for_each(|key| locks.grant_key_share(*txn, key));
         }

@@ -90,6 +90,10 @@ fn canaries() -> Vec<Canary> {
         canary("27: without a lease it is validated", 1, &[Local], coordinator(|b| b.validation = true)),
         canary("28: a lock is handed on with its row", 1, &[Levels, Locks], element(|b| b.decided = true)),
         canary("30: a scanned row is unchanged", 1, &[Levels, Batches], coordinator(|b| b.scanned = true)),
+        canary("31: a lost guard is noticed", 1, &[Parents, Deposed], element(|b| b.tenure = true)),
+        canary("31: also after a transfer", 6, &[Parents, Transfers], element(|b| b.tenure = true)),
+        canary("31: an export is final", 283, &[Parents, Transfers, Deposed], element(|b| b.stale_locks = true)),
+        canary("31: lost key shares are read", 415, &[Parents, NewIds, Deposed], coordinator(|b| b.key_shares = true)),
         canary("13: deadlocks are found", 1, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 1, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),
@@ -117,7 +121,8 @@ impl Canary {
 #[test]
 fn every_rule_left_out_is_noticed() {
     let mut missed = Vec::new();
-    for canary in canaries() {
+    let wanted = std::env::var("QUORATE_CANARY").unwrap_or_default();
+    for canary in canaries().into_iter().filter(|canary| canary.rule.starts_with(&wanted)) {
         let mut seeds = std::iter::once(canary.seed).chain(1..=3000);
         match seeds.find_map(|seed| Some((seed, canary.notices(seed, canary.features)?))) {
             Some((seed, why)) => println!("{}: seed {seed}: {why}", canary.rule),

@@ -31,6 +31,9 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
     let mut session = Session::begin(world, gateway, Options { queues: true, ..Options::default() });
     let rng = &world.rng;
     session.txn.set_lock_limit(if rng.chance(90) { LockLimit::Unbounded } else { LockLimit::Given(rng.ms(0, 50)) });
+    if world.has(Feature::NewIds) {
+        session.txn.allow_new_id();
+    }
     if rng.chance(60) {
         let ended = read_committed(&mut session).await;
         session.end(ended).await;

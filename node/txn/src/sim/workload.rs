@@ -1,13 +1,14 @@
 //! What the clients of a simulated world do: a few transactions each, over a few keys.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::history::{Key, Told, Value, meets};
 use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
-use super::{batches, levels};
+use super::{batches, levels, parents};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 use crate::traits::{Programs, RowProgram};
@@ -67,7 +68,9 @@ pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usiz
     let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Garbage));
     for _ in 0..transactions + more {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
-        if world.has(Feature::Levels) && world.rng.chance(70) {
+        if world.has(Feature::Parents) {
+            parents::transaction(&world, gateway).await;
+        } else if world.has(Feature::Levels) && world.rng.chance(70) {
             levels::transaction(&world, gateway).await;
         } else {
             transaction(&world, gateway).await;
@@ -171,10 +174,13 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
 
 impl Session {
     pub(super) fn begin(world: &Arc<World>, gateway: usize, options: Options) -> Session {
-        let txn = world.coordinator_of(gateway).begin(Options { batches: world.has(Feature::Batches), ..options });
+        let id = Arc::new(AtomicU64::new(0));
+        let options = Options { batches: world.has(Feature::Batches), id: Some(Arc::clone(&id)), ..options };
+        let txn = world.coordinator_of(gateway).begin(options);
         let mut history = world.history.lock();
         let number = history.len() as u32 + 1;
         history.push(begun(number, world.event()));
+        world.last_ids.lock().insert(number, id);
         super::trace(|| format!("transaction {number} begins at gateway {gateway}"));
         Session {
             world: Arc::clone(world),

@@ -15,7 +15,7 @@ use super::history::{Key, Record, Told, Value, strictly_serializable, timestamp_
 use super::log::SimSet;
 use super::network::{Network, Port, Weather};
 use super::rng::Rng;
-use super::{epochs, workload};
+use super::{epochs, parents, workload};
 use crate::clock::{Clock, TimeSource};
 use crate::command::{Applied, Command, Logged};
 use crate::coordinator::{self, Coordinator};
@@ -68,10 +68,16 @@ pub(crate) enum Feature {
     Local,
     /// Keys and ranges of several sets are read or locked in one batch.
     Batches,
+    /// All clients rely on guards and key shares.
+    Parents,
+    /// Leaders pass their locks to a successor.
+    Transfers,
+    /// Transactions that queue commit again after a leader change.
+    NewIds,
 }
 
 impl Feature {
-    pub(crate) const ALL: [Feature; 19] = [
+    pub(crate) const ALL: [Feature; 22] = [
         Feature::Slow,
         Feature::Lossy,
         Feature::Twice,
@@ -91,6 +97,9 @@ impl Feature {
         Feature::Searches,
         Feature::Local,
         Feature::Batches,
+        Feature::Parents,
+        Feature::Transfers,
+        Feature::NewIds,
     ];
 }
 
@@ -145,6 +154,8 @@ pub(crate) struct World {
     events: AtomicU64,
     pub(crate) history: Mutex<Vec<Record>>,
     pub(crate) ids: Mutex<BTreeMap<TxnId, u32>>,
+    /// The newest id of each transaction, by its number.
+    pub(crate) last_ids: Mutex<BTreeMap<u32, Arc<AtomicU64>>>,
     /// How many lines of the history are those of views.
     pub(crate) views: AtomicU64,
     pub(crate) chronicle: Mutex<epochs::Chronicle>,
@@ -222,7 +233,9 @@ impl World {
     /// The same, with room for so many sets more.
     pub(crate) fn with_spares(seed: u64, broken: Broken, features: Option<&[Feature]>, spares: usize) -> Arc<World> {
         let rng = Arc::new(Rng::new(seed));
-        let drawn = |rng: &Rng| Feature::ALL.into_iter().filter(|_| rng.chance(40)).collect();
+        // Parents replace all other clients.
+        let chance = |feature| if feature == Feature::Parents { 15 } else { 40 };
+        let drawn = |rng: &Rng| Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).collect();
         let on: BTreeSet<Feature> = features.map_or_else(|| drawn(&rng), |f| f.iter().copied().collect());
         let has = |feature| on.contains(&feature);
         let time = SimTime::now();
@@ -288,6 +301,7 @@ impl World {
             events: AtomicU64::new(0),
             history: Mutex::new(Vec::new()),
             ids: Mutex::new(BTreeMap::new()),
+            last_ids: Mutex::default(),
             views: AtomicU64::new(0),
             chronicle: Mutex::default(),
             complaints: Mutex::new(Vec::new()),
@@ -416,6 +430,10 @@ impl World {
         for _ in 0..rng.within(2, 4) {
             clients.push(spawn(rng.below(2)));
         }
+        let mut transfers = JoinSet::new();
+        for set in self.sets.iter().filter(|_| self.has(Feature::Transfers)) {
+            transfers.spawn(parents::transfer(Arc::clone(self), Arc::clone(set)));
+        }
         let keepers = if self.has(Feature::Epochs) { rng.within(1, 2) } else { 0 };
         for gateway in 0..keepers {
             clients.push((gateway, tokio::spawn(epochs::keeper(Arc::clone(self), gateway))));
@@ -448,6 +466,7 @@ impl World {
             }
         }
         self.heal();
+        transfers.join_all().await;
         let end = workload::read_everything(Arc::clone(self));
         if tokio::time::timeout(Duration::from_secs(60), end).await.is_err() {
             return Err("what is there in the end cannot be read".into());
@@ -495,7 +514,9 @@ impl World {
                 }
                 // An upgrade is finalised while everything goes on; who was started anew hears of it again.
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
-                let is_new = wants_backlog || (self.has(Feature::Locks) && self.has(Feature::Follower));
+                let is_new = wants_backlog
+                    || self.has(Feature::Transfers)
+                    || (self.has(Feature::Locks) && self.has(Feature::Follower));
                 if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || is_new {
                     set.element(seat).raise_level(NEWEST_LEVEL);
                 }
@@ -577,7 +598,8 @@ impl World {
     /// Commit timestamps by transaction, as the logs have them.
     fn committed(&self) -> BTreeMap<u32, BTreeSet<u64>> {
         let mut committed: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
-        let ids = self.ids.lock();
+        let mut ids = self.ids.lock().clone();
+        ids.extend(self.last_ids.lock().iter().map(|(number, id)| (TxnId(id.load(Ordering::Relaxed)), *number)));
         for set in &self.sets {
             for (command, applied) in set.applied() {
                 let logged = Logged::decode(command).expect("the log holds commands");

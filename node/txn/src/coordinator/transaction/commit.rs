@@ -65,7 +65,10 @@ impl Transaction {
     /// Commits. `Ok` only if it is committed, with the timestamp if it wrote anything; [`TxnError::Unknown`] if nobody who can
     /// be reached knows; any other error if it certainly is not and will not be.
     pub async fn commit(mut self) -> Result<Option<Timestamp>, TxnError> {
-        let ended = self.try_commit().await;
+        let mut ended = self.try_commit().await;
+        if ended.is_err() && self.aborts_sent.is_some() && self.has_written() {
+            ended = Box::pin(self.commit_again(ended)).await;
+        }
         if shared_breaks(&self.shared).read_again
             && matches!(ended, Err(TxnError::Retry { .. }))
             && self.snapshot.is_some()
@@ -80,7 +83,7 @@ impl Transaction {
         ended
     }
 
-    async fn try_commit(&mut self) -> Result<Option<Timestamp>, TxnError> {
+    pub(super) async fn try_commit(&mut self) -> Result<Option<Timestamp>, TxnError> {
         self.usable()?;
         if !self.has_written() {
             self.validate().await?;
@@ -262,7 +265,10 @@ impl Transaction {
                 shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
             }
             if !matches!(vote, Vote::No) {
-                part.link.tell(News::Outcome(outcome), &told);
+                match self.aborts_sent.as_mut().filter(|_| outcome == Outcome::Aborted) {
+                    Some(sent) => sent.push(part.link.tell_watched(News::Outcome(outcome), &told)),
+                    None => part.link.tell(News::Outcome(outcome), &told),
+                }
                 part.hold = None;
             }
         }

@@ -102,7 +102,7 @@ impl Transaction {
     }
 
     /// Has the commit claim the tenure of a response. Fails if earlier locks belong to another.
-    pub(super) fn rely_on_tenure(&mut self, at: usize, tenure: Option<Tenure>) -> Result<(), TxnError> {
+    fn rely_on_tenure(&mut self, at: usize, tenure: Option<Tenure>) -> Result<(), TxnError> {
         let claimed = &mut self.parts[at].spans.tenure;
         if claimed.is_some() && *claimed != tenure {
             self.doomed = true;

@@ -177,7 +177,7 @@ impl Transaction {
         }
         let response = response?;
         if how.mode == LockMode::KeyShare {
-            self.rely_on_tenure(at, response.tenure)?;
+            self.parts[at].spans.rely_on_key_shares(response.tenure, response.snapshot);
         }
         self.record_locked(at, keys, how, response, values).await
     }
@@ -256,7 +256,7 @@ impl Transaction {
                 LockMode::KeyShare => part.spans.key_share(key),
                 LockMode::Guard => part.spans.guard(key),
                 _ if self.shared.config.breaks.locked => {}
-                LockMode::Unlocked => part.spans.point((self.marker_of)(key).unwrap_or_else(|| key.clone())),
+                LockMode::Unlocked => part.spans.point(self.markers.of(key).unwrap_or_else(|| key.clone())),
                 _ => part.spans.locked(key.clone()),
             }
             if how.mode.is_exclusive() && keys.len() <= HELD_ROWS_MAX && (row.value.is_some() || !how.only_rows) {

@@ -19,6 +19,7 @@ mod marks;
 mod omission;
 mod read;
 mod read_ahead;
+mod recommit;
 mod remote_scan;
 mod savepoint;
 mod staged_ranges;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
@@ -83,6 +85,20 @@ pub struct ReadCounters {
 /// Gives the key that is validated in place of another, if it has one. See [`Transaction::validate_markers`].
 pub type MarkerOf = fn(&[u8]) -> Option<Bytes>;
 
+/// The keys that are validated in place of others.
+struct Markers {
+    usual: MarkerOf,
+    /// Keys, each with the marker that replaces its usual one.
+    special: Vec<(Bytes, Bytes)>,
+}
+
+impl Markers {
+    fn of(&self, key: &[u8]) -> Option<Bytes> {
+        let special = self.special.iter().find(|(marked, _)| marked == key);
+        special.map(|(_, marker)| marker.clone()).or_else(|| (self.usual)(key))
+    }
+}
+
 /// One transaction. Dropping it without [`Transaction::commit`] rolls it back; its locks are dropped in the background.
 pub struct Transaction {
     shared: Arc<Shared>,
@@ -115,7 +131,7 @@ pub struct Transaction {
     crossed: Option<u64>,
     /// See [`Transaction::scope_reads_to_savepoints`].
     logs_reads: bool,
-    marker_of: MarkerOf,
+    markers: Markers,
     /// The number of the last [`crate::protocol::LockRelease`].
     releases: u64,
     /// See [`Transaction::take_move_after`].
@@ -125,6 +141,8 @@ pub struct Transaction {
     read_mark: Option<u64>,
     /// Messages that commit are out, and what became of them is not known.
     committing: bool,
+    /// Set by [`Transaction::allow_new_id`]. Each closes when a participant has learned that the commit has aborted.
+    aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
     lock_limit: LockLimit,
     /// Keys that it has asked to share.
     keys_shared: usize,
@@ -190,12 +208,13 @@ impl Transaction {
             savepoints: Vec::new(),
             crossed: None,
             logs_reads: false,
-            marker_of: |_| None,
+            markers: Markers { usual: |_| None, special: Vec::new() },
             releases: 0,
             newest_move: None,
             marks: Vec::new(),
             read_mark: None,
             committing: false,
+            aborts_sent: None,
             lock_limit: LockLimit::Usual,
             keys_shared: 0,
             has_missed_ahead: false,
@@ -215,7 +234,13 @@ impl Transaction {
     /// From now on, a key that is read without a lock and has a marker is not validated; its marker is. Every writer
     /// whose change must conflict with such a read has to write the marker too (rule 14, catalog validation).
     pub fn validate_markers(&mut self, marker_of: MarkerOf) {
-        self.marker_of = marker_of;
+        self.markers.usual = marker_of;
+    }
+
+    /// Gives one key another marker for later reads, or with `None` its usual one again.
+    pub fn set_marker(&mut self, key: Bytes, marker: Option<Bytes>) {
+        self.markers.special.retain(|(marked, _)| *marked != key);
+        self.markers.special.extend(marker.map(|marker| (key, marker)));
     }
 
     /// Whether it reads at an epoch.

@@ -200,7 +200,7 @@ impl Transaction {
     /// Records the read of a key for validation and for the counters.
     pub(super) fn record_key(&mut self, at: usize, key: Bytes, exists: bool) {
         self.rows_read += u64::from(exists && !is_system_key(&key));
-        self.parts[at].spans.point((self.marker_of)(&key).unwrap_or(key));
+        self.parts[at].spans.point(self.markers.of(&key).unwrap_or(key));
     }
 
     /// Reads a piece of a range of one set at the snapshot, own writes included. What it covered is validated with the rest.

@@ -1,0 +1,62 @@
+//! Commits a transaction again under a new id, after a leader change has aborted its commit (rule 31, guards).
+//!
+//! The first id has certainly aborted, so at most one commits. The new id holds no locks. That is like a failover in
+//! every set: the same reads are validated from the same snapshot.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::Transaction;
+use super::validate::Validation;
+use crate::clock::Timestamp;
+use crate::coordinator::error::{RetryCause, TxnError};
+use crate::coordinator::link::News;
+
+/// The commits that follow the first.
+const RECOMMITS_MAX: usize = 2;
+/// How long the sets may take to drop the locks and intents of the old id, which would refuse the new one.
+const CLEANUP_MAX: Duration = Duration::from_secs(2);
+
+impl Transaction {
+    /// Declares that nobody will ask for the outcome by the transaction's id, so that the commit may take another.
+    pub fn allow_new_id(&mut self) {
+        self.aborts_sent = Some(Vec::new());
+    }
+
+    /// `ended` is the result of the first commit.
+    pub(super) async fn commit_again(
+        &mut self,
+        mut ended: Result<Option<Timestamp>, TxnError>,
+    ) -> Result<Option<Timestamp>, TxnError> {
+        for _ in 0..RECOMMITS_MAX {
+            let is_self_contained = self.parts.iter().all(|part| part.staged == 0 && !part.spans.needs_locks());
+            if !is_self_contained || !matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) {
+                break;
+            }
+            self.end_id().await;
+            self.read_key_shares().await?;
+            ended = self.try_commit().await;
+        }
+        ended
+    }
+
+    async fn end_id(&mut self) {
+        let (Some(id), Some(sent)) = (self.id.take(), &mut self.aborts_sent) else { return };
+        let held = self.parts.iter_mut().filter_map(|part| part.hold.take().map(|_| &part.link));
+        sent.extend(held.map(|link| link.tell_watched(News::Unlock, &id)));
+        drop(tokio::time::timeout(CLEANUP_MAX, join_all(sent.drain(..))).await);
+    }
+
+    /// Replaces the reliance on key shares by reads of their rows, which must not have changed since they were locked.
+    async fn read_key_shares(&mut self) -> Result<(), TxnError> {
+        let (shared, now) = (&*self.shared, self.snapshot);
+        for part in &mut self.parts {
+            let Some((snapshot, spans)) = part.spans.read_key_shares() else { continue };
+            if Some(snapshot) < now && !shared.config.breaks.key_shares {
+                Validation { shared, txn: None, snapshot, raise_to: now }.of_spans(&part.link, &spans).await?;
+            }
+        }
+        Ok(())
+    }
+}
