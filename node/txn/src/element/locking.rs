@@ -151,7 +151,7 @@ impl ReplicaSet {
                 check_may_lock(&mut state, txn, self.now())?;
                 leader(&mut state).locks.lock_key(self.now(), txn, &left(), key, request.mode)
             };
-            self.acquired(acquired, key).await?;
+            self.acquired(acquired, key, &left()).await?;
         }
         let read = LockRequest {
             patience: left(),
@@ -281,7 +281,7 @@ impl ReplicaSet {
                 }
                 Box::pin(self.wait_for_stagers(txn, &[Span::key(key.clone())], &waiting)).await?;
             };
-            self.acquired(acquired, key).await?;
+            self.acquired(acquired, key, &waiting).await?;
             waiting.holds_locks |= gives_way;
         }
         Ok(())
@@ -350,7 +350,7 @@ impl ReplicaSet {
                 check_may_lock(&mut state, txn, self.now())?;
                 leader(&mut state).locks.lock_shared(self.now(), txn, &waiting, span)
             };
-            self.acquired(acquired, &span.start).await?;
+            self.acquired(acquired, &span.start, &waiting).await?;
             waiting.holds_locks = true;
         }
         self.wait_for_writers(txn, spans, &Patience { limit_ms: self.left_of(patience, since), ..*patience }).await?;
@@ -363,12 +363,19 @@ impl ReplicaSet {
         patience.limit_ms.saturating_sub(waited)
     }
 
-    async fn acquired(&self, acquired: Acquired, key: &Bytes) -> Result<(), Failure> {
-        let fate: Fate = match acquired {
-            Acquired::Now => Ok(()),
-            // Closed: the leader's memory is gone, or the transaction has ended meanwhile.
-            Acquired::Later(receiver) => receiver.await.map_err(|_| Failure::NotLeader { hint: None })?,
+    async fn acquired(&self, acquired: Acquired, key: &Bytes, patience: &Patience) -> Result<(), Failure> {
+        let Acquired::Later(mut receiver) = acquired else { return Ok(()) };
+        let limit = Duration::from_millis(u64::from(patience.limit_ms));
+        // The next tick would overshoot a short limit many times over.
+        let received = match Box::pin(tokio::time::timeout(limit, &mut receiver)).await {
+            Ok(received) => received,
+            Err(_) => {
+                self.expire_waits(&mut *self.leading_state()?, self.now());
+                receiver.await
+            }
         };
+        // Closed: the leader's memory is gone, or the transaction has ended meanwhile.
+        let fate: Fate = received.map_err(|_| Failure::NotLeader { hint: None })?;
         fate.map_err(|holder| Failure::Refused(Refusal::LockTimeout { key: key.clone(), holder }))
     }
 }

@@ -40,6 +40,7 @@ impl ReplicaSet {
             Ok(mut state) => {
                 state.expire(now);
                 let log = self.log.get().expect("an element that leads is attached");
+                self.expire_waits(&mut state, now);
                 self.drop_silent(&mut state, log, now);
                 self.propose_upkeep(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
@@ -53,13 +54,17 @@ impl ReplicaSet {
         }
     }
 
+    /// Ends the waits for locks whose time is over.
+    pub(super) fn expire_waits(&self, state: &mut State, now: Duration) {
+        let State { leader: Some(leader), prepared, .. } = state else { return };
+        let decided = |txn| prepared.contains_key(&txn) || leader.flight_claims.claims(txn);
+        leader.locks.expire(now, self.options.deadlock_timeout, &decided);
+    }
+
     /// Drops locks and staged writes of gateways that are silent or have ended; prepared transactions keep theirs.
     fn drop_silent(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let State { leader: Some(leader), prepared, staged, started, .. } = state else { return };
         leader.fences.expire(now);
-        let in_flight = &leader.flight_claims;
-        let decided = |txn| prepared.contains_key(&txn) || in_flight.claims(txn);
-        leader.locks.expire(now, self.options.deadlock_timeout, &decided);
         let silent_for = |gateway: GatewayId| {
             // What was only heard counts too: a leader may be deposed before it has logged that.
             let is_successor = |heard: &GatewayId| {
