@@ -21,6 +21,7 @@ mod epochs;
 mod explain;
 mod indexes;
 mod losses;
+mod maintenance;
 mod others;
 mod parameters;
 mod pipeline;

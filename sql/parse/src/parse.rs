@@ -66,7 +66,7 @@ pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use collation::{collation_name, is_byte_order};
 pub use column_name::column_name;
 pub use compat::{ALL_FIELDS, is_variadic_marker, split_lock_clause};
-pub use coordination::{LockTables, Role, SetDefault, TableLock};
+pub use coordination::{LockTables, Maintenance, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
 pub use data_type::data_type;
 pub use ddl::Ddl;

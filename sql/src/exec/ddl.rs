@@ -94,7 +94,7 @@ pub(crate) async fn run(
             editor.truncate(names, only, *restart_identity, *cascade).await?
         }
         Change::Reindex(name) => editor.reindex(name).await?,
-        Change::Analyze(names) => editor.analyze(names).await?,
+        Change::Analyze(names) => editor.analyze(&names.tables).await?,
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,
         Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade).await?,

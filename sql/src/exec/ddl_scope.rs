@@ -130,7 +130,7 @@ fn scope_of_existing(change: &Change, context: &StatementContext) -> Result<DdlS
             _,
         ) => is_temporary(name),
         Change::Drop { names, .. } | Change::Truncate { names, .. } => names.iter().all(is_temporary),
-        Change::Analyze(tables) => !tables.is_empty() && tables.iter().all(|(name, _)| is_temporary(name)),
+        Change::Analyze(it) => !it.tables.is_empty() && it.tables.iter().all(|(name, _)| is_temporary(name)),
         _ => false,
     };
     Ok(DdlScope { temporary_ids: is_local, is_local })

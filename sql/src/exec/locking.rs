@@ -131,6 +131,12 @@ pub(crate) async fn lock_tables(
     Ok(())
 }
 
+/// Waits for those who have locked a table in SHARE UPDATE EXCLUSIVE or a stronger mode.
+pub(crate) async fn await_maintenance_gate(table: &Table, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let SystemRow { placement, key } = SystemRow::gate(table.id, 2);
+    transaction.get(&[(placement, key)], ReadMode::EXCLUSIVE).await.map(drop)
+}
+
 /// PostgreSQL's table of conflicts comes of three gates, each a key that is shared or not, and of the table's rows as a range: the strong modes share
 /// that, and ROW EXCLUSIVE locks a key of its own in it, as any writer does. Writers below SERIALIZABLE are waited for
 /// before the range is locked, because one replica set after the other could deadlock with them.

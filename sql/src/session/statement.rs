@@ -25,6 +25,7 @@ use crate::exec::routines::{Nesting, TopLevel};
 use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
 use crate::exec::{Run, StatementContext};
 use crate::parse::Statement;
+use crate::parse::ddl::Change;
 use crate::plan::Plan;
 use crate::settings::{Mark, View};
 use crate::storage::{Database, DetachedView, Isolation, ReadExtent, StatementOptions, Transaction};
@@ -218,6 +219,11 @@ impl Session {
             return Ok(execution);
         }
         let end = self.end_after(&statement, end)?;
+        if let Statement::Ddl(ddl) = &*statement
+            && let Change::Analyze(targets) = &ddl.change
+        {
+            Box::pin(self.await_locked_tables(targets)).await?;
+        }
         self.run_planned(compiled, parameters, end).await
     }
 

@@ -1,4 +1,4 @@
-//! Statements that concern the session alone: settings, prepared statements, maintenance.
+//! Statements that concern the session alone: settings, prepared statements, DISCARD.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::parameters::is_user_defined;
 use super::prepared::{Compiled, Prepared};
 use super::statement::interrupted;
 use super::streams::{Execution, RowStream};
-use crate::answer::{Column, CommandTag, Notice};
+use crate::answer::{Column, CommandTag};
 use crate::bind::binder::Binder;
 use crate::bind::name_scope::Clause;
 use crate::cancel::interruptible;
@@ -79,7 +79,7 @@ impl Session {
             }
             Statement::CloseCursor(name) => done(self.close_cursor(name), "CLOSE CURSOR"),
             Statement::Discard(what) => Some(self.discard(what).map(Execution::Done)),
-            Statement::Vacuum(tables) => Some(Box::pin(self.vacuum(tables)).await.map(Execution::Done)),
+            Statement::Vacuum(targets) => Some(Box::pin(self.vacuum(targets)).await.map(Execution::Done)),
             _ => None,
         }
     }
@@ -153,21 +153,6 @@ impl Session {
             return Ok(());
         }
         Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("{command} cannot run inside a transaction block")))
-    }
-
-    /// Nothing to do, but a table that is named must exist.
-    async fn vacuum(&mut self, tables: &[crate::parse::TableName]) -> Result<CommandTag, Error> {
-        self.refuse_in_block("VACUUM")?;
-        if !tables.is_empty() {
-            let catalog = self.current_catalog().await?;
-            let context = self.surroundings().context(&catalog, self.now());
-            for table in tables {
-                crate::bind::names::find_table(&catalog, &context, table)?;
-            }
-        }
-        let message = "VACUUM does nothing here: old row versions are removed in the background";
-        self.notices.push(Notice { severity: "NOTICE", code: "00000", message: message.into(), hint: None });
-        Ok(CommandTag::plain("VACUUM"))
     }
 
     /// The statement that EXECUTE names, and the values of its parameters.

@@ -399,11 +399,13 @@ impl Reader<'_> {
 
     /// VACUUM or ANALYZE with all the options that PostgreSQL takes; the word is already read.
     fn maintenance(&mut self, command: &'static str) -> Result<Statement, Stop> {
-        let mut analyze = command == "ANALYZE";
+        let (mut analyze, mut waits) = (command == "ANALYZE", true);
         let in_parentheses = self.parser.consume_token(&Token::LParen);
         loop {
             if self.word("ANALYZE") || self.word("ANALYSE") {
                 analyze = true;
+            } else if in_parentheses && self.word("SKIP_LOCKED") {
+                waits = self.word("FALSE") || self.word("OFF");
             } else if ["FULL", "FREEZE", "VERBOSE"].iter().any(|word| self.word(word)) {
                 continue;
             } else if !in_parentheses || self.parser.consume_token(&Token::RParen) {
@@ -423,8 +425,9 @@ impl Reader<'_> {
                 break;
             }
         }
+        let tables = super::Maintenance { tables, waits };
         if !analyze {
-            return Ok(Statement::Vacuum(tables.into_iter().map(|(table, _)| table).collect()));
+            return Ok(Statement::Vacuum(tables));
         }
         Ok(Statement::Ddl(Box::new(Ddl { tag: command, concurrently: false, change: Change::Analyze(tables) })))
     }

@@ -21,6 +21,15 @@ pub struct LockTables {
     pub waits: bool,
 }
 
+/// The targets of VACUUM or ANALYZE.
+#[derive(Clone, Debug)]
+pub struct Maintenance {
+    /// Each table with the columns named for it. If there is none, all tables are meant.
+    pub tables: Vec<(TableName, Vec<String>)>,
+    /// No SKIP_LOCKED.
+    pub waits: bool,
+}
+
 /// PostgreSQL's modes, the weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "their names are their words")]

@@ -87,9 +87,7 @@ pub enum Change {
         cascade: bool,
     },
     Reindex(TableName),
-    /// Of all tables if none is named.
-    /// Each table with the columns named for it.
-    Analyze(Vec<(TableName, Vec<String>)>),
+    Analyze(super::Maintenance),
     Grant(Grant),
     Owner(Owned, RoleName),
     DropOwned {

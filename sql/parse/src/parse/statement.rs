@@ -114,8 +114,8 @@ pub enum Statement {
     CloseCursor(String),
     /// DISCARD, with what was named (`ALL`, `PLANS`, `SEQUENCES`, `TEMP`); CLOSE ALL (`CURSORS`).
     Discard(&'static str),
-    /// VACUUM without ANALYZE, with the tables named: nothing to do here.
-    Vacuum(Vec<TableName>),
+    /// VACUUM without ANALYZE: nothing to do here.
+    Vacuum(super::Maintenance),
     /// `CALL epoch_create()`.
     CreateEpoch,
     /// CALL of any other procedure.

@@ -1,0 +1,59 @@
+//! VACUUM, and the wait of VACUUM and ANALYZE for tables that LOCK TABLE holds.
+
+use super::Session;
+use super::statement::interrupted;
+use crate::answer::{CommandTag, Notice};
+use crate::bind::names::find_table;
+use crate::cancel::interruptible;
+use crate::context::EvalContext as _;
+use crate::error::Error;
+use crate::exec::locking::await_maintenance_gate;
+use crate::parse::Maintenance;
+
+impl Session {
+    /// Nothing to do, but a table that is named must exist.
+    pub(super) async fn vacuum(&mut self, targets: &Maintenance) -> Result<CommandTag, Error> {
+        self.refuse_in_block("VACUUM")?;
+        if !targets.tables.is_empty() {
+            let catalog = self.current_catalog().await?;
+            let context = self.surroundings().context(&catalog, self.now());
+            for (table, _) in &targets.tables {
+                find_table(&catalog, &context, table)?;
+            }
+        }
+        self.await_locked_tables(targets).await?;
+        let message = "VACUUM does nothing here: old row versions are removed in the background";
+        self.notices.push(Notice { severity: "NOTICE", code: "00000", message: message.into(), hint: None });
+        Ok(CommandTag::plain("VACUUM"))
+    }
+
+    /// Waits until LOCK TABLE no longer holds the named tables, so that a load under such a lock comes first. Each wait
+    /// is a transaction of its own, which cannot be part of a deadlock.
+    pub(super) async fn await_locked_tables(&mut self, targets: &Maintenance) -> Result<(), Error> {
+        let is_alone = self.open.is_none() && self.status() == super::TransactionStatus::Idle;
+        if !is_alone || !targets.waits || targets.tables.is_empty() {
+            return Ok(());
+        }
+        let (catalog, surroundings) = (self.current_catalog().await?, self.surroundings());
+        let context = surroundings.context(&catalog, self.now());
+        let (rights, mut deadline) = (context.rights()?, self.deadline());
+        let named = targets.tables.iter().filter_map(|(name, _)| find_table(&catalog, &context, name).ok());
+        let mut tables = Vec::from_iter(named.flat_map(|it| [it].into_iter().chain(catalog.descendants_of(it))));
+        tables
+            .retain(|table| !table.is_temporary() && (rights.owns(&table.acl) || rights.owns(&catalog.acl().database)));
+        for table in tables {
+            let mut transaction = self.begin(None, surroundings.statement_timestamp)?.transaction;
+            transaction.begin_statement(surroundings.statement_options());
+            let mut wait = Box::pin(await_maintenance_gate(table, &mut *transaction));
+            let ended = interruptible(&self.cancel, deadline.as_mut(), None, wait.as_mut()).await;
+            drop(wait);
+            transaction.rollback().await;
+            match ended.map_err(interrupted)? {
+                // Nothing relies on the wait.
+                Err(error) if error.is_retryable() => {}
+                ended => ended?,
+            }
+        }
+        Ok(())
+    }
+}
