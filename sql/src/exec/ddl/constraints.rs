@@ -146,7 +146,7 @@ impl Editor<'_> {
             referenced = parent.declared_key().iter().map(|column| parent.columns[*column].id).collect();
         }
         self.require_references(&parent, &referenced)?;
-        let index = self.referenced_index(&parent, &referenced).await?;
+        let (index, anchor) = self.referenced_index(&parent, &referenced).await?;
         if columns.len() != referenced.len() {
             return Err(Error::new(
                 SqlState::INVALID_FOREIGN_KEY,
@@ -182,11 +182,16 @@ impl Editor<'_> {
             valid,
         };
         self.edit(child.id, |child| child.foreign_keys.push(key))?;
+        // Only now, so that both tables are locked at once. A writer of the child may need the parent next.
+        if let Some(anchor) = anchor {
+            self.add_index(self.table(parent.id), anchor).await?;
+        }
         self.check_foreign_key(child.id, id).await
     }
 
-    /// The id of the index whose entries stand for the values of these columns. The key of the rows gets its anchor when it is first referred to.
-    async fn referenced_index(&mut self, parent: &Table, columns: &[usize]) -> Result<u32, Error> {
+    /// The id of the index whose entries stand for the values of these columns. The key of the rows needs an anchor
+    /// when it is first referred to, which the caller must add.
+    async fn referenced_index(&mut self, parent: &Table, columns: &[usize]) -> Result<(u32, Option<Index>), Error> {
         let fits = |index: &Index| {
             let same = index.keys.len() == columns.len()
                 && index.keys.iter().all(|part| part.column().is_some_and(|id| columns.contains(&id)));
@@ -210,15 +215,15 @@ impl Editor<'_> {
                 );
             }
             Some(index) if index.is_of_rows() => index.into_owned(),
-            Some(index) => return Ok(index.id),
+            Some(index) => return Ok((index.id, None)),
         };
         if let Some(anchor) = parent.indexes.iter().find(|index| index.role == Role::Anchor) {
-            return Ok(anchor.id);
+            return Ok((anchor.id, None));
         }
         // The foreign key needs it at once.
         self.alone = false;
         let id = self.transaction.new_storage_id().await?;
-        self.add_index(parent.clone(), Index { id, storage_id: id, role: Role::Anchor, ..of_rows }).await.map(|()| id)
+        Ok((id, Some(Index { id, storage_id: id, role: Role::Anchor, ..of_rows })))
     }
 
     /// Whether the types of a foreign key go together, and the rows keep it.
