@@ -10,6 +10,7 @@ mod foreign_keys;
 mod id_set;
 mod isolation;
 mod keys;
+mod lockers;
 mod optimistic;
 mod routing;
 mod scan;
@@ -28,8 +29,9 @@ use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::TableLock;
 use quorate_sql::storage::{
-    DetachedView, Durability, Extents, Isolation, LockStrength, Placement, RangeRows, RangeScan, ReadCounters,
-    ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
+    DetachedView, Durability, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows, RangeScan,
+    ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, TableUse, Transaction,
+    WriteMark,
 };
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -444,8 +446,8 @@ impl Transaction for SessionTransaction {
         self.altered.is_some() || self.database.held.any() || self.database.table_locks.has_blocks()
     }
 
-    fn try_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
-        self.try_use_tables(tables, writes)
+    fn try_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
+        self.try_use_tables(tables, how)
     }
 
     async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
@@ -456,8 +458,8 @@ impl Transaction for SessionTransaction {
         self.tables.yields = true;
     }
 
-    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
-        self.use_tables(tables, writes).await
+    async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
+        self.use_tables(tables, how).await
     }
 
     async fn confirm_tables(&mut self) -> Result<(), Error> {
@@ -469,6 +471,9 @@ impl Transaction for SessionTransaction {
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
         self.txn.read_as_of(self.read_mark.filter(|_| mode == ReadMode::Client).map(|mark| mark.0));
+        if matches!(mode, ReadMode::Lock(how) if how.if_locked == IfLocked::Wait) && self.tables.has_deferred() {
+            Box::pin(self.await_deferred()).await?;
+        }
         if mode == ReadMode::Claim || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
             self.will_write(keys).await?;
         }
@@ -560,6 +565,7 @@ impl Transaction for SessionTransaction {
 
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
         self.txn.read_as_of(None);
+        self.promote_owner_of(&key);
         self.relies_on_map().await?;
         if self.tables.note_write(&key) {
             self.relies_on_map().await?;

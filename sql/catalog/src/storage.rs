@@ -26,7 +26,7 @@ pub use blocks::Block;
 pub use blocks::SequenceBlocks;
 pub use extents::{Extent, Extents};
 pub use gateways::{Gateways, HeldTable};
-pub use isolation::{DetachedView, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions};
+pub use isolation::{DetachedView, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions, TableUse};
 pub use marks::WriteMark;
 pub use pages::Pages;
 pub use past::{Durability, Epoch, Moment, Past};
@@ -398,8 +398,8 @@ pub trait Transaction: Send {
         false
     }
     /// Does the work of [`Self::await_tables`] if that needs no wait, and returns whether it did.
-    fn try_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
-        let _ = (tables, writes);
+    fn try_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
+        let _ = (tables, how);
         !self.meets_ddl()
     }
     /// LOCK TABLE, as far as it concerns DDL and the writers below SERIALIZABLE. 55P03 if it would have to wait and may
@@ -411,10 +411,10 @@ pub trait Transaction: Send {
     /// Declares that the running statement's DDL should wait for open writers without keeping new ones waiting.
     fn yield_to_writers(&mut self) {}
     /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered. If the
-    /// statement `writes`, waits for other DDL on them, and below SERIALIZABLE makes later DDL wait in turn. The same
-    /// applies to the sequences declared so far. `Ok(true)`: call `catalog` and plan again.
-    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
-        let _ = (tables, writes);
+    /// statement writes or locks, waits for other DDL on them, and below SERIALIZABLE makes later DDL wait in turn. The
+    /// same applies to the sequences declared so far. `Ok(true)`: call `catalog` and plan again.
+    async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
+        let _ = (tables, how);
         Ok(false)
     }
     /// Ends a statement that is answered before the commit. If it came to no row, the tables that it used may be looked at now: 40001 here lets the

@@ -20,7 +20,7 @@ use crate::parse::{Role, SetDefault, SetValue, Statement};
 use crate::physical::statement::{Body, InsertSource};
 use crate::plan::Plan;
 use crate::settings::check_privilege;
-use crate::storage::{Database, Durability, Transaction, TransactionOptions, current_catalog, repeated};
+use crate::storage::{Database, Durability, TableUse, Transaction, TransactionOptions, current_catalog, repeated};
 use crate::value::Row;
 
 /// The circumstances in which a plan runs.
@@ -91,8 +91,8 @@ pub(crate) async fn catalog_holds(
     transaction: &mut dyn Transaction,
 ) -> Result<bool, Error> {
     if let Ok(plan) = planned
-        && !transaction.try_tables(&plan.tables, plan.effects.writes_or_locks())
-        && transaction.await_tables(&plan.tables, plan.effects.writes_or_locks()).await?
+        && !transaction.try_tables(&plan.tables, table_use(plan))
+        && transaction.await_tables(&plan.tables, table_use(plan)).await?
     {
         return Ok(false);
     }
@@ -105,11 +105,19 @@ pub(crate) async fn catalog_holds(
     }
 }
 
+fn table_use(plan: &Plan) -> TableUse {
+    match (plan.effects.writers > 0 || plan.effects.is_utility, plan.effects.locks) {
+        (true, _) => TableUse::Write,
+        (false, true) => TableUse::Lock,
+        (false, false) => TableUse::Read,
+    }
+}
+
 /// COPY cannot be retried when it meets DDL later, so it waits for the parents of its foreign keys now.
 async fn catalog_holds_for_copy(plan: &Plan, transaction: &mut dyn Transaction) -> Result<bool, Error> {
     let keys = plan.tables.iter().flat_map(|table| &table.foreign_keys);
     keys.for_each(|key| transaction.uses_parent(key.parent));
-    Ok(!transaction.await_tables(&[], true).await? && transaction.catalog_is_newest().await?)
+    Ok(!transaction.await_tables(&[], TableUse::Write).await? && transaction.catalog_is_newest().await?)
 }
 
 /// Has the transaction validate the parts of the catalog that a plan rests on.
@@ -172,8 +180,8 @@ async fn prepare_numbers(run: &Run, mode: Mode, transaction: &mut dyn Transactio
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
     numbers.forget_epochs();
     plan.sequences.iter().for_each(|sequence| transaction.uses_sequence(sequence));
-    if !plan.sequences.is_empty() && !transaction.try_tables(&[], false) {
-        transaction.await_tables(&[], false).await?;
+    if !plan.sequences.is_empty() && !transaction.try_tables(&[], TableUse::Read) {
+        transaction.await_tables(&[], TableUse::Read).await?;
     }
     if let Body::Insert(insert) = &plan.body
         && let InsertSource::Rows(rows) = &insert.source

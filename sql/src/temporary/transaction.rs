@@ -17,7 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::{
     DetachedView, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor,
-    ScanPage, StatementOptions, StoredRow, Transaction, WriteMark,
+    ScanPage, StatementOptions, StoredRow, TableUse, Transaction, WriteMark,
 };
 
 /// The most rows of one page of a scan.
@@ -275,9 +275,9 @@ impl Transaction for TemporaryTransaction {
         self.inner.meets_ddl()
     }
 
-    fn try_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
+    fn try_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.try_tables(&stored, writes)
+        self.inner.try_tables(&stored, how)
     }
 
     async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {
@@ -288,9 +288,9 @@ impl Transaction for TemporaryTransaction {
         self.inner.yield_to_writers();
     }
 
-    async fn await_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+    async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.await_tables(&stored, writes).await
+        self.inner.await_tables(&stored, how).await
     }
 
     async fn confirm_tables(&mut self) -> Result<(), Error> {

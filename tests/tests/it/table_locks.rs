@@ -133,6 +133,44 @@ async fn other_ddl_waits_for_open_writers_and_new_writers_wait_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_only_locks_rows_passes_trigger_ddl_until_it_writes() {
+    let more = "CREATE TABLE seen (op text); INSERT INTO c (p) VALUES (1), (2), (3);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN INSERT INTO seen VALUES (TG_OP); RETURN NULL; END'";
+    let grid = start(Options { instances: 2, managers: Some(1), k: 1, ..Options::default() }, more).await;
+    let (mut locker, mut admin) = (connect(&grid, 1).await, connect(&grid, 2).await);
+    let lock = "BEGIN; SELECT FROM c WHERE id = 1 FOR UPDATE";
+    let trigger = |op| format!("CREATE TRIGGER on_{op} AFTER {op} ON c FOR EACH ROW EXECUTE FUNCTION note()");
+
+    must(&mut locker.0, lock).await;
+    must(&mut admin.0, &format!("{}; CREATE TABLE d (c int REFERENCES c)", trigger("insert"))).await;
+    must(&mut admin.0, "CREATE INDEX ON c (p)").await;
+    let commit = must(&mut locker.0, "UPDATE p SET n = 1 WHERE id = 9; COMMIT");
+    after_wait(&grid, &mut admin, "ALTER TABLE c ADD note text", commit).await.unwrap();
+
+    // The second write reaches the table through a cascade.
+    for (op, write) in [("update", "UPDATE c SET a = 1 WHERE id = 1"), ("delete", "DELETE FROM p WHERE id = 2")] {
+        must(&mut admin.0, &format!("BEGIN; {}", trigger(op))).await;
+        must(&mut locker.0, lock).await;
+        after_wait(&grid, &mut locker, write, must(&mut admin.0, "COMMIT")).await.unwrap();
+        must(&mut locker.0, "COMMIT").await;
+    }
+    assert_eq!(admin.0.value("SELECT string_agg(op, ' ' ORDER BY op) FROM seen").await.unwrap(), "DELETE UPDATE");
+
+    // Those who queue for LOCK TABLE do not hold up the first of them, and ANALYZE queues too.
+    let (mut holder, mut analyzer) = (grid.session(1), connect(&grid, 1).await);
+    must(&mut holder, "BEGIN; LOCK c IN ACCESS SHARE MODE; LOCK c IN SHARE MODE").await;
+    must(&mut analyzer.0, "ANALYZE (SKIP_LOCKED) c").await;
+    must(&mut locker.0, "BEGIN; SELECT 1").await;
+    let analyze = async {
+        let upgrade = must(&mut holder, "LOCK c; COMMIT");
+        after_wait(&grid, &mut locker, "LOCK c; COMMIT", upgrade).await.unwrap();
+    };
+    after_wait(&grid, &mut analyzer, "ANALYZE c", analyze).await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cycles_end_and_a_dead_gateway_holds_nobody_up() {
     let mut grid = start(Options::default(), "CREATE TABLE q (id int)").await;
     let (mut first, mut admin, mut second) = (connect(&grid, 1).await, connect(&grid, 2).await, grid.session(3));

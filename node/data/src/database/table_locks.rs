@@ -35,6 +35,10 @@ type Txn = u64;
 /// The way in which a transaction depends on a table or sequence. Usages do not conflict with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Usage {
+    /// It only locks rows, and accepts the DDL that affects only writes.
+    SharedRows,
+    /// The same, with exclusive row locks.
+    ExclusiveRows,
     /// Its commit relies on the definition.
     Definition,
     /// It also changes rows, or locks them exclusively.
@@ -44,8 +48,21 @@ pub(crate) enum Usage {
 /// The usages that a transaction keeps out. Blocks do not conflict with each other: DDL locks order their owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Block {
+    /// For LOCK TABLE, which then locks all rows in shared mode.
     Writes,
+    /// For DDL that affects only writes.
+    AllButLockers,
     All,
+}
+
+impl Block {
+    fn excludes(self, usage: Usage) -> bool {
+        match self {
+            Block::Writes => matches!(usage, Usage::ExclusiveRows | Usage::Write),
+            Block::AllButLockers => usage >= Usage::Definition,
+            Block::All => true,
+        }
+    }
 }
 
 /// Blocks by the id of their table.
@@ -54,7 +71,7 @@ pub(crate) type Blocks = BTreeMap<u32, Block>;
 fn exclude(blocks: &Blocks, usages: &[(u32, Usage)]) -> bool {
     usages.iter().any(|(table, usage)| {
         let mut matching = [table, &ALL_TABLES].into_iter().filter_map(|id| blocks.get(id));
-        matching.any(|block| *block == Block::All || *usage == Usage::Write)
+        matching.any(|block| block.excludes(*usage))
     })
 }
 
@@ -181,11 +198,16 @@ impl TableLocks {
 
     /// Grants all of the usages or none. Otherwise it updates the transaction's wait, if it has one.
     fn try_use(&self, txn: Txn, wanted: &[(u32, Usage)]) -> bool {
+        self.try_pass(txn, wanted, wanted)
+    }
+
+    /// As [`TableLocks::try_use`], but grants only the `kept` usages.
+    fn try_pass(&self, txn: Txn, wanted: &[(u32, Usage)], kept: &[(u32, Usage)]) -> bool {
         let mut state = self.state.lock();
         let blockers = state.blockers(txn, wanted);
         let is_free = blockers.is_empty();
         if is_free {
-            state.usages.entry(txn).or_default().extend_from_slice(wanted);
+            state.usages.entry(txn).or_default().extend_from_slice(kept);
         }
         if let Some(wait) = state.waits.get_mut(&txn) {
             wait.blockers = blockers;

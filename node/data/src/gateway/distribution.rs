@@ -24,8 +24,8 @@ use crate::database::state::Access;
 use crate::database::table_locks::{ALL_TABLES, Block, TableHolder, WaitPolicy};
 use crate::sql::database::{Database, own_session};
 use crate::store::catalog::{
-    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, marker_of, range_of, slot_of_transaction, table_key, table_of_key,
-    table_range,
+    CatalogSnapshot, MAP, TRANSACTIONS, VersionRow, locker_marker_key, marker_key, range_of, slot_of_transaction,
+    table_key, table_of_key, table_range,
 };
 
 /// Exceeds the number of table versions and storage ids by which a lost set can have been ahead of the others.
@@ -81,8 +81,8 @@ impl Schema for Database {
         Ok(())
     }
 
-    fn marker_of(&self, key: &[u8]) -> Option<Bytes> {
-        marker_of(key)
+    fn markers_of(&self, key: &[u8]) -> Vec<Bytes> {
+        table_of_key(key).into_iter().flat_map(|id| [marker_key(id), locker_marker_key(id)]).collect()
     }
 
     async fn pause_writers(&self) -> Box<dyn Send> {

@@ -130,6 +130,11 @@ pub fn marker_key(id: u32) -> Bytes {
     [MARKERS, id].map(u32::to_be_bytes).concat().into()
 }
 
+/// As [`marker_key`], for blocks that have only locked rows of the table. Fewer changes affect those.
+pub fn locker_marker_key(id: u32) -> Bytes {
+    [MARKERS, id, 0].map(u32::to_be_bytes).concat().into()
+}
+
 /// The [marker](marker_key) for the key of a catalog row.
 pub fn marker_of(key: &[u8]) -> Option<Bytes> {
     table_of_key(key).map(marker_key)

@@ -10,6 +10,7 @@
 //! statement has been checked against that row. It then validates the row's marker, which only other changes write.
 
 use bytes::Bytes;
+use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
 use quorate_txn::coordinator::TxnError;
 use quorate_txn::protocol::SetId;
@@ -152,8 +153,13 @@ impl SessionTransaction {
 
     /// Whether the writes under the transaction's version of a row are valid under `newer`.
     pub(super) fn is_compatible(&self, newer: &CatalogSnapshot, id: u32) -> bool {
-        newer.rows.get(&id) == self.known.rows.get(&id)
-            || (newer.map.routing == self.known.map.routing && !newer.catalog.affects_writers(&self.known.catalog, id))
+        let test = if self.tables.lockers.contains(id) { Catalog::affects_lockers } else { Catalog::affects_writers };
+        newer.rows.get(&id) == self.known.rows.get(&id) || !self.affects(newer, id, test)
+    }
+
+    /// Whether rows have moved between the transaction's catalog and `newer`, or `test` objects to a row's change.
+    pub(super) fn affects(&self, newer: &CatalogSnapshot, id: u32, test: fn(&Catalog, &Catalog, u32) -> bool) -> bool {
+        newer.map.routing != self.known.map.routing || test(&newer.catalog, &self.known.catalog, id)
     }
 
     /// Fails with 40001 unless the changes of these rows, which were found in `set`, are accepted and compatible.

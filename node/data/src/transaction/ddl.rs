@@ -18,10 +18,12 @@ use quorate_txn::coordinator::{LockLimit, Locking, TxnError};
 use quorate_txn::protocol::{LockMode, SetId};
 
 use super::SessionTransaction;
+use super::id_set::IdSet;
 use super::isolation::changed_catalog;
 use crate::database::errors::moved;
 use crate::store::catalog::{
-    CatalogSnapshot, ChangeRow, VersionRow, ddl_lock_key, id_counter_key, marker_key, release_key, table_key,
+    CatalogSnapshot, ChangeRow, VersionRow, ddl_lock_key, id_counter_key, locker_marker_key, marker_key, release_key,
+    table_key,
 };
 
 /// How often the catalog is read before a conflict with other commits is reported.
@@ -151,10 +153,9 @@ impl SessionTransaction {
         let rows = self.encode_changes(&old, &new)?;
         if self.ddl.merges {
             self.lock_changes(&old, &new).await?;
-            self.block_users(Vec::from_iter(
-                rows.iter().map(|(id, _)| *id).filter(|id| new.affects_writers(&old, *id)),
-            ))
-            .await?;
+            let affected = rows.iter().map(|(id, _)| *id).filter(|id| new.affects_writers(&old, *id));
+            let affected = affected.map(|id| (id, !new.affects_lockers(&self.known.catalog, id)));
+            self.block_users(affected.collect()).await?;
         } else {
             self.write_at_once(&rows).await?;
         }
@@ -214,15 +215,17 @@ impl SessionTransaction {
     }
 
     /// Writes catalog rows, their markers, the version row and `others` to every set. Returns whether an object's
-    /// change is compatible, and so has no marker.
+    /// change is compatible for its writers or lockers, and so lacks a marker.
     async fn write_next_version(&mut self, rows: &EncodedRows, others: Vec<(Bytes, Bytes)>) -> Result<bool, Error> {
         let committed = rows.iter().map(|(id, _)| *id).filter(|id| self.known.rows.contains_key(id));
-        let (marked, compatible): (Vec<u32>, Vec<u32>) =
-            committed.partition(|id| !self.tables.is_enabled || self.tables.locked_markers.contains(*id));
+        let is_marked = |locked: &IdSet, id: u32| !self.tables.is_enabled || locked.contains(id);
+        let marked = committed.clone().filter(|id| is_marked(&self.tables.locked_markers, *id)).map(marker_key);
+        let (for_lockers, compatible): (Vec<u32>, Vec<u32>) =
+            committed.partition(|id| is_marked(&self.tables.locked_locker_markers, *id));
         let version = VersionRow { version: self.known.version.version + 1, next_storage_id: self.free_storage_id() };
         let others =
             others.into_iter().chain([(VersionRow::key(), version.encode())]).map(|(key, row)| (key, Some(row)));
-        let others = others.chain(marked.into_iter().map(|id| (marker_key(id), None)));
+        let others = others.chain(marked.chain(for_lockers.into_iter().map(locker_marker_key)).map(|key| (key, None)));
         let writes = Vec::from_iter(rows.iter().map(|(id, row)| (table_key(*id), row.clone())).chain(others));
         for set in self.known.map.participants() {
             for (key, value) in &writes {

@@ -33,6 +33,11 @@ impl IdSet {
         true
     }
 
+    /// Returns whether the id was there.
+    pub(super) fn remove(&mut self, id: u32) -> bool {
+        self.0.binary_search(&id).map(|at| self.0.remove(at)).is_ok()
+    }
+
     /// Moves all ids of `other` into this set.
     pub(super) fn append(&mut self, other: &mut IdSet) {
         if self.is_empty() {

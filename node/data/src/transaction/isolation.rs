@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{DetachedView, Isolation, StatementOptions};
 use quorate_txn::coordinator::{self, View};
@@ -24,7 +25,7 @@ pub(super) struct WeakIsolation {
     /// The running statement is the whole transaction.
     alone: bool,
     /// See [`StatementOptions::locks_tables`].
-    locks_tables: bool,
+    pub(super) locks_tables: bool,
     pub(super) read_view: ReadView,
     /// When the running statement's views take a global read snapshot.
     statement_cut: CutAt,
@@ -137,7 +138,11 @@ impl SessionTransaction {
             return true;
         }
         let has_changed = |id: &u32| {
-            new.rows.get(id) != self.known.rows.get(id) && !(self.accepts_changes(*id) && self.is_compatible(&new, *id))
+            let is_accepted = || match self.is_being_promoted(*id) {
+                true => !self.affects(&new, *id, Catalog::affects_lockers),
+                false => self.accepts_changes(*id) && self.is_compatible(&new, *id),
+            };
+            new.rows.get(id) != self.known.rows.get(id) && !is_accepted()
         };
         let has_moved = new.map.routing != self.known.map.routing;
         if self.compared.iter().chain(self.pending.iter()).any(has_changed)
@@ -315,6 +320,7 @@ impl SessionTransaction {
         weak.locked_ahead = 0;
         (self.pending, self.compares_map) = weak.before.clone();
         self.expected.clear();
+        self.undo_promotions();
         self.compare_pending().await?;
         self.txn.validate().await.map_err(self.fail())?;
         if self.adopt(self.database.known()) { Ok(()) } else { Err(changed_catalog()) }

@@ -15,14 +15,15 @@ use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::Placement;
+use quorate_sql::storage::{Placement, TableUse};
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
 use super::isolation::changed_catalog;
+use super::lockers::Lockers;
 use crate::database::state::CATALOG_LEASE;
 use crate::database::table_locks::{Block, Blocks, TableHolder, Usage, WaitPolicy};
-use crate::store::catalog::{MAP, marker_key, table_key};
+use crate::store::catalog::{MAP, locker_marker_key, marker_key, table_key};
 
 /// How long a transaction that may hold locks waits for a locked catalog row. Its DDL may be waiting for those locks.
 const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +39,10 @@ pub(super) struct TableLockState {
     holder: Option<Box<TableHolder>>,
     /// The usages to take before the next operation.
     wanted: Vec<(u32, Usage)>,
-    /// The tables with only [`Usage::Definition`], by their storage ids.
+    /// The usages that the running LOCK TABLE puts off until it holds the table's gates. If it waited there with a
+    /// usage, the holder of the gates could not place its block.
+    deferred: Vec<(u32, Usage)>,
+    /// The tables with a usage below [`Usage::Write`], by their storage ids.
     unwritten: BTreeMap<u32, u32>,
     /// When it took its first usage.
     since: Option<Instant>,
@@ -46,6 +50,9 @@ pub(super) struct TableLockState {
     pub(super) locked_rows: IdSet,
     /// The locked catalog rows whose markers it has locked too.
     pub(super) locked_markers: IdSet,
+    /// The locked catalog rows whose markers for lockers it has locked too.
+    pub(super) locked_locker_markers: IdSet,
+    pub(super) lockers: Lockers,
 }
 
 impl TableLockState {
@@ -56,16 +63,21 @@ impl TableLockState {
             is_planning: false,
             holder: None,
             wanted: Vec::new(),
+            deferred: Vec::new(),
             unwritten: BTreeMap::new(),
             since: None,
             locked_rows: IdSet::default(),
             locked_markers: IdSet::default(),
+            locked_locker_markers: IdSet::default(),
+            lockers: Lockers::default(),
         }
     }
 
     pub(super) fn begin_statement(&mut self) {
         (self.is_planning, self.yields) = (true, false);
         self.wanted.clear();
+        self.deferred.clear();
+        self.lockers.begin_statement();
     }
 
     pub(super) fn end_planning(&mut self) {
@@ -74,6 +86,10 @@ impl TableLockState {
 
     pub(super) fn is_planning(&self) -> bool {
         self.is_planning
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     /// Whether no usage remains to be taken.
@@ -96,10 +112,12 @@ impl TableLockState {
     /// Notes a key that is about to be written or locked. Returns whether that needs a stronger usage.
     pub(super) fn note_write(&mut self, key: &[u8]) -> bool {
         let table = storage_id(key).and_then(|id| self.unwritten.get(&id).copied());
-        if let Some(table) = table.filter(|table| self.wanted.last() != Some(&(*table, Usage::Write))) {
-            self.want(table, Usage::Write);
+        let Some(table) = table else { return false };
+        let usage = if self.lockers.contains(table) { Usage::ExclusiveRows } else { Usage::Write };
+        if self.wanted.last() != Some(&(table, usage)) {
+            self.want(table, usage);
         }
-        table.is_some()
+        true
     }
 
     /// Ends the locks, and waits a moment until other gateways know.
@@ -113,9 +131,29 @@ impl TableLockState {
 impl SessionTransaction {
     /// Notes a catalog row that the commit will rely on.
     pub(super) fn want(&mut self, id: u32) {
-        if self.tables.is_enabled && self.weak.is_some() && (id == MAP || self.known.rows.contains_key(&id)) {
-            self.tables.want(id, Usage::Definition);
+        if !self.tables.is_enabled || self.weak.is_none() || !(id == MAP || self.known.rows.contains_key(&id)) {
+            return;
         }
+        let usage = if self.tables.lockers.contains(id) { Usage::SharedRows } else { Usage::Definition };
+        if id == MAP || !self.is_locking_tables() {
+            self.tables.want(id, usage);
+        } else if self.tables.is_planning {
+            self.tables.deferred.push((id, usage));
+        }
+    }
+
+    fn is_locking_tables(&self) -> bool {
+        self.weak.as_ref().is_some_and(|weak| weak.locks_tables)
+    }
+
+    /// Before LOCK TABLE waits at a gate, it waits for the DDL on its tables, whose transaction may need that gate too.
+    pub(super) async fn await_deferred(&mut self) -> Result<(), Error> {
+        let (mut deferred, timeout) = (std::mem::take(&mut self.tables.deferred), self.lock_timeout);
+        if !self.database.table_locks.has_blocks() {
+            return Ok(());
+        }
+        deferred.retain(|(id, usage)| !self.holder().has(*id, *usage));
+        self.holder().await_use(&deferred, &[], timeout).await.map_err(self.fail())
     }
 
     fn holder(&mut self) -> &mut TableHolder {
@@ -137,16 +175,16 @@ impl SessionTransaction {
             usages.iter().filter_map(|(id, usage)| Some((self.known.catalog.table_by_id(*id)?, usage)))
         {
             match usage {
-                Usage::Definition => self.tables.unwritten.insert(table.storage_id, table.id),
                 Usage::Write => self.tables.unwritten.remove(&table.storage_id),
+                _ => self.tables.unwritten.insert(table.storage_id, table.id),
             };
         }
     }
 
-    /// Whether a READ COMMITTED transaction knows of a newer catalog than its own.
+    /// Whether a READ COMMITTED transaction, or LOCK TABLE, knows of a newer catalog than its own.
     fn has_catalog_news(&self) -> bool {
         let newest = || self.database.board.announced_catalog().max(self.database.known().version.version);
-        self.is_read_committed() && newest() > self.known.version.version
+        (self.is_read_committed() || self.is_locking_tables()) && newest() > self.known.version.version
     }
 
     /// Whether compatible DDL may have given up telling this gateway.
@@ -161,14 +199,14 @@ impl SessionTransaction {
     }
 
     /// See [`quorate_sql::storage::Transaction::try_tables`].
-    pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> bool {
+    pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
         if self.altered.is_some() || self.database.held.any() {
             return false;
         }
         if !self.tables.is_enabled || self.weak.is_none() {
             return true;
         }
-        tables.iter().filter(|_| writes).for_each(|table| self.want(table.id));
+        self.want_tables(tables, how);
         if self.tables.is_complete() {
             return self.tables.holder.is_none() || !self.tables.is_planning || !self.may_be_outdated();
         }
@@ -192,7 +230,7 @@ impl SessionTransaction {
         let missing = Vec::from_iter(wanted.iter().copied().filter(|(id, usage)| !self.holder().has(*id, *usage)));
         let must_wait = !missing.is_empty() && !self.holder().try_use(&missing);
         if must_wait {
-            self.holder().await_use(&missing, timeout).await.map_err(self.fail())?;
+            self.holder().await_use(&missing, &missing, timeout).await.map_err(self.fail())?;
         }
         self.note_granted(&missing);
         if !must_wait && !self.may_be_outdated() {
@@ -227,7 +265,7 @@ impl SessionTransaction {
     }
 
     /// See [`quorate_sql::storage::Transaction::await_tables`].
-    pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], writes: bool) -> Result<bool, Error> {
+    pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
         let accepts_ddl = self.weak.as_ref().is_some_and(|weak| weak.validates_markers);
         for table in tables {
             let committed = &self.known.catalog;
@@ -241,7 +279,7 @@ impl SessionTransaction {
                 self.stop_writers(table.id).await?;
             }
         }
-        tables.iter().filter(|_| writes).for_each(|table| self.want(table.id));
+        self.want_tables(tables, how);
         let has_usages = self.tables.holder.is_some() || !self.tables.is_complete();
         if has_usages && self.weak.is_some() && self.take_usages(self.lock_timeout).await? {
             return Ok(true);
@@ -250,7 +288,7 @@ impl SessionTransaction {
             .iter()
             .flat_map(|table| table.with_related())
             .find(|table| self.database.held.contains(*table) && !self.tables.locked_rows.contains(*table));
-        let Some(held) = held.filter(|_| writes && !accepts_ddl) else { return Ok(false) };
+        let Some(held) = held.filter(|_| how != TableUse::Read && !accepts_ddl) else { return Ok(false) };
         let waiting = self.database.await_table(held, self.reading_set());
         if self.is_untouched() && self.tables.holder.is_none() {
             return waiting.await.map(|()| true);
@@ -274,10 +312,18 @@ impl SessionTransaction {
         self.holder().block([(table, block)].into(), WaitPolicy { timeout, yields: false }).await.map_err(self.fail())
     }
 
-    /// Waits for the users of these committed tables and sequences, and keeps new ones waiting.
-    pub(super) async fn block_users(&mut self, ids: impl IntoIterator<Item = u32>) -> Result<(), Error> {
-        let committed = ids.into_iter().filter(|id| self.known.rows.contains_key(id));
-        let blocks = Blocks::from_iter(committed.map(|id| (id, Block::All)));
+    /// Whether the change of a row from the committed catalog to `own` affects its writers, but not its lockers.
+    /// DDL that holds the writers of an unchanged table may go on to any change.
+    fn spares_lockers(&self, own: &Catalog, id: u32) -> bool {
+        own.affects_writers(&self.known.catalog, id) && !own.affects_lockers(&self.known.catalog, id)
+    }
+
+    /// Waits for the users of these tables and sequences, as far as they are committed, and keeps new ones waiting.
+    /// Each comes with whether its lockers are spared.
+    pub(super) async fn block_users(&mut self, ids: Vec<(u32, bool)>) -> Result<(), Error> {
+        let committed = ids.into_iter().filter(|(id, _)| self.known.rows.contains_key(id));
+        let block = |spares_lockers| if spares_lockers { Block::AllButLockers } else { Block::All };
+        let blocks = Blocks::from_iter(committed.map(|(id, spares_lockers)| (id, block(spares_lockers))));
         if !self.tables.is_enabled || blocks.is_empty() {
             return Ok(());
         }
@@ -288,7 +334,8 @@ impl SessionTransaction {
 
     /// See [`quorate_sql::storage::Transaction::hold_writers`].
     pub(super) async fn stop_writers(&mut self, table: u32) -> Result<(), Error> {
-        self.block_users([table]).await?;
+        self.promote(table);
+        self.block_users(vec![(table, self.spares_lockers(&self.own_catalog(), table))]).await?;
         if self.lock_descriptions(vec![table], vec![table]).await? {
             for set in self.complete() {
                 self.txn.catch_up(set).await.map_err(self.fail())?;
@@ -303,10 +350,14 @@ impl SessionTransaction {
     /// Locks catalog rows and markers in every set, which blocks the commits that validate them. Returns whether any
     /// committed row was newly locked.
     pub(super) async fn lock_descriptions(&mut self, mut rows: Vec<u32>, mut markers: Vec<u32>) -> Result<bool, Error> {
-        let TableLockState { is_enabled, locked_rows, locked_markers, .. } = &self.tables;
+        let (TableLockState { is_enabled, locked_rows, locked_markers, .. }, own) = (&self.tables, self.own_catalog());
         rows.retain(|id| self.known.rows.contains_key(id) && !locked_rows.contains(*id));
-        markers.retain(|id| *is_enabled && self.known.rows.contains_key(id) && !locked_markers.contains(*id));
-        let keys = Vec::from_iter(rows.iter().copied().map(table_key).chain(markers.iter().copied().map(marker_key)));
+        markers.retain(|id| *is_enabled && self.known.rows.contains_key(id));
+        let mut of_lockers = markers.clone();
+        of_lockers.retain(|id| !self.tables.locked_locker_markers.contains(*id) && !self.spares_lockers(&own, *id));
+        markers.retain(|id| !locked_markers.contains(*id));
+        let keys = rows.iter().copied().map(table_key).chain(markers.iter().copied().map(marker_key));
+        let keys = Vec::from_iter(keys.chain(of_lockers.iter().copied().map(locker_marker_key)));
         for set in self.complete() {
             self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
         }
@@ -315,6 +366,9 @@ impl SessionTransaction {
         }
         for id in markers {
             self.tables.locked_markers.insert(id);
+        }
+        for id in of_lockers {
+            self.tables.locked_locker_markers.insert(id);
         }
         Ok(!rows.is_empty())
     }

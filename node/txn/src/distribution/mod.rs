@@ -67,10 +67,10 @@ pub trait Schema: Send + Sync {
     /// Makes the catalog's next version.
     fn renew(&self, catalog: &mut CatalogRows, renewal: Renewal) -> Result<(), TxnError>;
 
-    /// The key that some transactions validate in place of this catalog row.
-    fn marker_of(&self, key: &[u8]) -> Option<Bytes> {
+    /// The keys that some transactions validate in place of this catalog row.
+    fn markers_of(&self, key: &[u8]) -> Vec<Bytes> {
         let _ = key;
-        None
+        Vec::new()
     }
 
     /// Waits for the open transactions that a new map would fail, and keeps new ones waiting until the result is

@@ -238,7 +238,7 @@ impl Mover<'_> {
             .map(|(key, _)| key.clone())
             .collect();
         let markers = Vec::from_iter(
-            changed.iter().filter(|_| renewal != Renewal::Quiet).filter_map(|key| self.schema.marker_of(key)),
+            changed.iter().filter(|_| renewal != Renewal::Quiet).flat_map(|key| self.schema.markers_of(key)),
         );
         changed.extend_from_slice(&markers);
         let mut txn = self.coordinator.begin(youngest());

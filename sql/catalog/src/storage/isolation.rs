@@ -101,6 +101,17 @@ pub enum IfLocked {
     Fail,
 }
 
+/// The strongest thing that a statement does with its tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableUse {
+    /// It only reads.
+    Read,
+    /// It has a locking clause, and changes no rows.
+    Lock,
+    /// It changes rows, or is a utility statement.
+    Write,
+}
+
 /// A statement that begins.
 #[derive(Clone, Copy, Debug)]
 pub struct StatementOptions {

@@ -129,10 +129,11 @@ impl TableHolder {
         is_granted
     }
 
-    /// As [`TableHolder::try_use`], but waits for the blocks that are in the way.
+    /// Waits for the blocks that are in the way of the `wanted` usages, and takes the `kept` ones among them.
     pub(crate) async fn await_use(
         &mut self,
         wanted: &[(u32, Usage)],
+        kept: &[(u32, Usage)],
         timeout: Option<Duration>,
     ) -> Result<(), TxnError> {
         let (database, txn) = (self.database.clone(), self.txn);
@@ -141,7 +142,8 @@ impl TableHolder {
             loop {
                 let mut changed = pin!(database.table_locks.changed.notified());
                 changed.as_mut().enable();
-                if self.try_use(wanted) {
+                if database.table_locks.try_pass(txn, wanted, kept) {
+                    self.usages.extend(kept.iter().copied());
                     return;
                 }
                 changed.await;

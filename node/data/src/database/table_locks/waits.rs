@@ -155,7 +155,11 @@ impl DatabaseState {
             let is_waiting = report.waits.get(txn).is_some_and(|wait| wait.usages.is_empty());
             for (blocks, is_granted) in [(&state.granted, true), (&state.requested, !is_waiting)] {
                 locks.extend(blocks.iter().map(|(relation, block)| {
-                    let mode = if *block == Block::All { "AccessExclusiveLock" } else { "ShareLock" };
+                    let mode = match block {
+                        Block::Writes => "ShareLock",
+                        Block::AllButLockers => "ShareRowExclusiveLock",
+                        Block::All => "AccessExclusiveLock",
+                    };
                     HeldTable { transaction: *txn, relation: *relation, mode, is_granted }
                 }));
             }

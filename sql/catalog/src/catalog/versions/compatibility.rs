@@ -48,6 +48,17 @@ fn essence(table: &Table) -> Table {
     table
 }
 
+/// Whether a table has at most changed its triggers, and gained indexes and foreign keys from or to it.
+fn changes_only_writes(old: &Table, new: &Table) -> bool {
+    let (old, mut new) = (essence(old), essence(new));
+    new.triggers.clone_from(&old.triggers);
+    new.disabled_foreign_keys.clone_from(&old.disabled_foreign_keys);
+    new.indexes.retain(|index| old.indexes.iter().any(|kept| kept.id == index.id));
+    new.foreign_keys.retain(|key| old.foreign_keys.iter().any(|kept| kept.id == key.id));
+    new.references.retain(|reference| old.references.contains(reference));
+    old == new
+}
+
 /// Whether every row that had a partition still belongs to the same one.
 fn keeps_routing(old: &Table, new: &Table) -> bool {
     let (Some(old), Some(new)) = (&old.partitioning, &new.partitioning) else { return true };
@@ -55,6 +66,13 @@ fn keeps_routing(old: &Table, new: &Table) -> bool {
     let mut remaining = new.partitions.iter();
     old.partitions.iter().all(|kept| remaining.any(|partition| partition == kept))
         && (old.default_partition().is_none() || old.partitions.len() == new.partitions.len())
+}
+
+impl Table {
+    /// Whether it is neither partitioned nor a partition.
+    pub fn is_outside_partitioning(&self) -> bool {
+        self.partitioning.is_none() && self.parent.is_none()
+    }
 }
 
 impl Catalog {
@@ -73,6 +91,16 @@ impl Catalog {
             (Some(Object::Table(_) | Object::Sequence(_)), _) => true,
             // The others matter only while a statement runs, or through the tables that depend on them.
             _ => false,
+        }
+    }
+
+    /// As [`Catalog::affects_writers`], for transactions that have locked rows of the table and written none.
+    pub fn affects_lockers(&self, older: &Catalog, id: u32) -> bool {
+        match (older.object(id), self.object(id)) {
+            (Some(object @ Object::Table(old)), Some(Object::Table(new))) if old.is_outside_partitioning() => {
+                !changes_only_writes(old, new) || self.changes_types_of(older, object)
+            }
+            _ => self.affects_writers(older, id),
         }
     }
 
