@@ -99,7 +99,7 @@ pub(crate) async fn run(
             table.iter().try_for_each(|table| editor.find_stored_table(table).map(drop))?;
             editor.ignore(feature);
         }
-        Change::Analyze(names) => editor.analyze(names).await?,
+        Change::Analyze(names) => editor.analyze(&names.tables).await?,
         Change::Grant(grant) => editor.grant(grant)?,
         Change::Owner(owned, to) => editor.change_owner(owned, to)?,
         Change::DropOwned { roles, cascade } => editor.drop_owned_by(roles, *cascade).await?,

@@ -93,9 +93,7 @@ pub enum Change {
         feature: &'static str,
         table: Option<TableName>,
     },
-    /// Of all tables if none is named.
-    /// Each table with the columns named for it.
-    Analyze(Vec<(TableName, Vec<String>)>),
+    Analyze(super::Maintenance),
     Grant(Grant),
     Owner(Owned, RoleName),
     DropOwned {
