@@ -62,9 +62,8 @@ fn whole(table: &Definition, oid: u32) -> Identity {
 
 /// The edges between the rows that one object has in `pg_class` and `pg_type`.
 fn internal_edges(object: &Object) -> Vec<Edge> {
-    let of_array = |ty: CatalogType<'_>| (whole(&TYPE, ty.array().oid()), whole(&TYPE, ty.oid()), "i");
-    let mut edges = Vec::from_iter(CatalogType::all_of(object).map(of_array));
-    let Some(ty) = CatalogType::of(object) else { return edges };
+    let Some(ty) = CatalogType::of(object) else { return Vec::new() };
+    let mut edges = vec![(whole(&TYPE, ty.array().oid()), whole(&TYPE, ty.oid()), "i")];
     match object {
         Object::Table(table) => edges.push((whole(&TYPE, ty.oid()), whole(&CLASS, table.id), "i")),
         Object::Type(definition) if definition.kind == TypeKind::Composite => {

@@ -257,7 +257,10 @@ impl Transaction {
                 LockMode::Guard => part.spans.guard(key),
                 _ if self.shared.config.breaks.locked => {}
                 LockMode::Unlocked => part.spans.point(self.markers.of(key).unwrap_or_else(|| key.clone())),
-                _ => part.spans.locked(key.clone()),
+                _ => {
+                    self.has_locked_rows |= row.value.is_some() && !is_system_key(key);
+                    part.spans.locked(key.clone());
+                }
             }
             if how.mode.is_exclusive() && keys.len() <= HELD_ROWS_MAX && (row.value.is_some() || !how.only_rows) {
                 part.remember_locked(key, row.value.as_ref(), how.mode);

@@ -50,6 +50,7 @@ impl Transaction {
         }
         (self.validated, self.unproven, self.parts[at].was_read) = (false, true, true);
         if !self.shared.config.breaks.locked {
+            self.has_locked_rows |= !keys.is_empty();
             keys.iter().for_each(|key| self.parts[at].spans.locked(key.clone()));
         }
         Ok(true)

@@ -143,6 +143,8 @@ pub struct Transaction {
     committing: bool,
     /// Set by [`Transaction::allow_new_id`]. Each closes when a participant has learned that the commit has aborted.
     aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
+    /// It has locked an existing row in a mode other than key share. Its client may use that row as a mutex.
+    has_locked_rows: bool,
     lock_limit: LockLimit,
     /// Keys that it has asked to share.
     keys_shared: usize,
@@ -215,6 +217,7 @@ impl Transaction {
             read_mark: None,
             committing: false,
             aborts_sent: None,
+            has_locked_rows: false,
             lock_limit: LockLimit::Usual,
             keys_shared: 0,
             has_missed_ahead: false,

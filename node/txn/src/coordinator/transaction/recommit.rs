@@ -2,6 +2,9 @@
 //!
 //! The first id has certainly aborted, so at most one commits. The new id holds no locks. That is like a failover in
 //! every set: the same reads are validated from the same snapshot.
+//!
+//! A transaction that has locked rows, other than by key shares, does not commit again. The abort lets the next holder
+//! of such a lock in, and validation does not cover what the two clients have read under it.
 
 use std::time::Duration;
 
@@ -30,7 +33,8 @@ impl Transaction {
         mut ended: Result<Option<Timestamp>, TxnError>,
     ) -> Result<Option<Timestamp>, TxnError> {
         for _ in 0..RECOMMITS_MAX {
-            let is_self_contained = self.parts.iter().all(|part| part.staged == 0 && !part.spans.needs_locks());
+            let is_self_contained =
+                !self.has_locked_rows && self.parts.iter().all(|part| part.staged == 0 && !part.spans.needs_locks());
             if !is_self_contained || !matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) {
                 break;
             }
