@@ -20,8 +20,9 @@ KNOWN = Path(__file__).with_name("catalog_differences.txt")
 HEADER = "# How Quorate's catalogs differ from PostgreSQL 15's. `make catalogs ARGS=--update` writes this file.\n"
 # Each query gives an object, one of its members, and what is compared of that member.
 COLUMNS = """
-    SELECT n.nspname || '.' || c.relname, a.attname, format_type(a.atttypid, NULL)
+    SELECT n.nspname || '.' || c.relname, a.attname, format_type(coalesce(nullif(t.typbasetype, 0), t.oid), NULL)
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
+        JOIN pg_type t ON t.oid = a.atttypid
     WHERE n.nspname IN ('pg_catalog', 'information_schema') AND c.relkind IN ('r', 'v') AND a.attnum > 0"""
 SETTINGS = "SELECT name, 'type', vartype FROM pg_settings"
 # Functions that take or return PostgreSQL's internal types, or that implement an operator, are not called from SQL.
