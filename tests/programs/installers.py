@@ -30,8 +30,12 @@ class Preinstalled:
         """There is nothing to install."""
 
 
+@dataclass(frozen=True)
 class Pip:
     """A virtual environment with the recipe's requirements.txt, which must pin every package."""
+
+    # The packages that have no wheel.
+    from_source: tuple[str, ...] = ()
 
     def key(self, source: Path) -> str:
         return f"{sys.version}\n{(source / 'requirements.txt').read_text()}"
@@ -39,7 +43,8 @@ class Pip:
     def install(self, source: Path, target: Path) -> None:
         run([sys.executable, "-m", "venv", target])
         pip = [str(target / "bin/python"), "-m", "pip", "--disable-pip-version-check"]
-        run([*pip, "install", "--no-deps", "--only-binary=:all:", "--requirement", source / "requirements.txt"])
+        formats = ["--only-binary=:all:", *(f"--no-binary={name}" for name in self.from_source)]
+        run([*pip, "install", "--no-deps", *formats, "--requirement", source / "requirements.txt"])
         run([*pip, "check"])
 
 

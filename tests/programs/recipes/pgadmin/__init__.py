@@ -3,7 +3,7 @@
 from programs.installers import Pip
 from programs.recipe import Context, Recipe, expect_in
 
-RECIPE = Recipe(Pip())
+RECIPE = Recipe(Pip(from_source=("Flask-Principal", "jsonformatter")))
 SCHEMA = """
     CREATE TYPE mood AS ENUM ('calm');
     CREATE TABLE author (id serial PRIMARY KEY, name text NOT NULL UNIQUE CHECK (name <> ''), mood mood);
