@@ -24,7 +24,7 @@
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
 #   make bench-triggers the CPU time of an UPDATE with row triggers, beside PostgreSQL      (ARGS="--rows 200000 …")
-#   make bench-vectors  the CPU time of an exact vector search, beside pgvector             (ARGS="--dimensions 384 …")
+#   make bench-vectors  the CPU time of an exact vector search, beside pgvector             (ARGS="--dimensions 768 …")
 #   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)

@@ -50,7 +50,7 @@ def main() -> bool:
     parser.add_argument("--quorate", metavar="BINARY", required=True, help="start a grid with this binary")
     parser.add_argument("--postgres", metavar="DIRECTORY", help="the programs of a PostgreSQL that has pgvector")
     parser.add_argument("--rows", type=peers.positive, default=100_000, metavar="N", help="default: 100,000")
-    parser.add_argument("--dimensions", type=peers.positive, default=768, metavar="N", help="default: 768")
+    parser.add_argument("--dimensions", type=peers.positive, default=384, metavar="N", help="default: 384")
     parser.add_argument("--searches", type=peers.positive, default=20, metavar="N", help="of each kind (default: 20)")
     arguments = parser.parse_args()
     generator = random.Random(1)
