@@ -195,8 +195,7 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
     grid.secure().await;
     let roles = format!("CREATE USER ann CREATEDB PASSWORD '{PASSWORD}'; CREATE USER bob PASSWORD '{PASSWORD}'");
     eventually("the password is known", SETTLE, async || {
-        let secured =
-            psql(&grid, "quorate", "postgres", "SELECT count(*) FROM pg_roles WHERE oid >= 16384").await;
+        let secured = psql(&grid, "quorate", "postgres", "SELECT count(*) FROM pg_roles WHERE oid >= 16384").await;
         anyhow::ensure!(secured.as_deref() == Ok("1"), "{secured:?}");
         Ok(())
     })
