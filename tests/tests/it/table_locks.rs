@@ -157,7 +157,7 @@ async fn a_block_that_only_locks_rows_passes_trigger_ddl_until_it_writes() {
     }
     assert_eq!(admin.0.value("SELECT string_agg(op, ' ' ORDER BY op) FROM seen").await.unwrap(), "DELETE UPDATE");
 
-    // Those who queue for LOCK TABLE do not hold up the first of them, and ANALYZE queues too.
+    // Transactions that queue for LOCK TABLE do not hold up the first of them, and ANALYZE queues too.
     let (mut holder, mut analyzer) = (grid.session(1), connect(&grid, 1).await);
     must(&mut holder, "BEGIN; LOCK c IN ACCESS SHARE MODE; LOCK c IN SHARE MODE").await;
     must(&mut analyzer.0, "ANALYZE (SKIP_LOCKED) c").await;

@@ -35,7 +35,7 @@ type Txn = u64;
 /// The way in which a transaction depends on a table or sequence. Usages do not conflict with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Usage {
-    /// It only locks rows, and accepts the DDL that affects only writes.
+    /// The transaction only locks rows, and accepts the DDL that affects only writes.
     SharedRows,
     /// The same, with exclusive row locks.
     ExclusiveRows,

@@ -104,11 +104,11 @@ pub enum IfLocked {
 /// The strongest thing that a statement does with its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableUse {
-    /// It only reads.
+    /// The statement only reads.
     Read,
-    /// It has a locking clause, and changes no rows.
+    /// The statement has a locking clause, and changes no rows.
     Lock,
-    /// It changes rows, or is a utility statement.
+    /// The statement changes rows, or is a utility statement.
     Write,
 }
 

@@ -143,7 +143,7 @@ pub struct Transaction {
     committing: bool,
     /// Set by [`Transaction::allow_new_id`]. Each closes when a participant has learned that the commit has aborted.
     aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
-    /// It has locked an existing row in a mode other than key share. Its client may use that row as a mutex.
+    /// Whether an existing row was locked in a mode other than key share. The client may use that row as a mutex.
     has_locked_rows: bool,
     lock_limit: LockLimit,
     /// Keys that it has asked to share.

@@ -95,7 +95,7 @@ fn element_of_key(key: u32) -> f32 {
 #[derive(Clone, Debug)]
 pub struct DenseVector {
     kind: Extended,
-    /// Those of a `halfvec` are exact in 16 bits.
+    /// The elements of a `halfvec` are exact in 16 bits.
     elements: Vec<f32>,
 }
 
