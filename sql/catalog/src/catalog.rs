@@ -14,6 +14,7 @@ mod description;
 mod edit;
 mod extension;
 mod index;
+mod inheritance;
 mod keys;
 mod labels;
 mod lookup;
@@ -52,6 +53,7 @@ pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL
 pub use index::{
     ExclusionOperator, Index, IndexKey, OperatorClass, Role, Statistics, TermKind, entry_value, split_entry_value,
 };
+pub use inheritance::Inheritance;
 pub use keys::show_values;
 pub use labels::{LabelEntry, Labels, MAX_LABELS};
 pub use object::{Address, Comments, Object, Part};
@@ -185,6 +187,8 @@ pub struct Table {
     /// Set if it is a partition.
     #[serde(skip)]
     pub parent: Option<PartitionParent>,
+    #[serde(skip)]
+    pub inheritance: Inheritance,
 }
 
 /// A primary key.

@@ -15,6 +15,7 @@ mod drop;
 mod exclusions;
 mod extensions;
 mod indexes;
+mod inheritance;
 mod locks;
 mod names;
 mod partitions;
@@ -118,6 +119,7 @@ pub(crate) async fn run(
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }
     Box::pin(editor.maintain_partitions(ddl, &before)).await?;
+    editor.forget_dropped_children(&before)?;
     editor.keep_routine_bodies(&before)?;
     editor.refuse_pending_events(ddl, &before)?;
     editor.publish().await?;
@@ -204,6 +206,11 @@ impl Editor<'_> {
     /// Whether every instance of the grid can read schemas and comments.
     fn has_descriptors(&self) -> bool {
         self.context.database.feature_level() >= Feature::Descriptors.level()
+    }
+
+    /// Whether every instance of the grid knows a feature.
+    fn allows(&self, feature: Feature) -> bool {
+        self.context.database.feature_level() >= feature.level()
     }
 
     /// 0A000 unless every instance of the grid can read schemas and comments.

@@ -113,7 +113,7 @@ pub(crate) async fn lock_tables(
     let (catalog, mut tables) = (&run.context.catalog, Vec::new());
     for name in &statement.tables {
         let table = find_table(catalog, &run.context, name)?;
-        tables.extend([table].into_iter().chain(catalog.descendants_of(table)));
+        tables.extend([table].into_iter().chain(catalog.tables_below(table)));
     }
     for table in tables {
         if table.is_temporary() {

@@ -443,7 +443,7 @@ pub async fn insert(
 /// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
 fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
-        Source::Table(access) => access.table.id == table || access.table.parent.is_some(),
+        Source::Table(access) => access.table.id == table || !access.table.is_outside_partitioning(),
         Source::Subquery(inner, _) => goes_on_reading(inner, table),
         Source::Operator(_) | Source::Locked(_) | Source::Cte(_) => true,
         _ => false,

@@ -105,4 +105,6 @@ features! {
     WithheldPrivileges = 4,
     /// Members of PostgreSQL's predefined roles.
     PredefinedRoles = 4,
+    /// Tables that inherit from others, and NO INHERIT checks.
+    Inheritance = 4,
 }

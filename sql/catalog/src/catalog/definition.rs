@@ -101,7 +101,10 @@ pub fn constraint_definition(
             text += &listed(" INCLUDE", table, &index.include);
         }
         Constraint::Trigger(_) => {}
-        Constraint::Check(check) => text += &format!(" ({})", show(&check.expression)),
+        Constraint::Check(check) => {
+            text += &format!(" ({})", show(&check.expression));
+            text += word(table.inheritance.private_checks.contains(&check.id), " NO INHERIT");
+        }
         Constraint::Foreign(key) => {
             text += &listed("", table, &key.columns);
             if let Some(parent) = catalog.table_by_id(key.parent) {

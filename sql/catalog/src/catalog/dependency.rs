@@ -79,6 +79,7 @@ impl Catalog {
             Object::Table(table) => {
                 self.shape_references(table, false, &mut add);
                 table.parent.iter().for_each(|parent| add(Part::Whole, Address::whole(parent.table), Automatic));
+                table.inheritance.parents.iter().for_each(|parent| add(Part::Whole, Address::whole(*parent), Normal));
                 for trigger in &table.triggers {
                     let own = Part::Trigger(trigger.id);
                     if !trigger.is_built_in() {

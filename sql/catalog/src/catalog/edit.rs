@@ -53,6 +53,7 @@ impl Table {
             uses: Vec::new(),
             partitioning: None,
             parent: None,
+            inheritance: Default::default(),
         }
     }
 

@@ -12,8 +12,8 @@ use crate::error::Error;
 
 /// First words of actions that PostgreSQL has and this does not.
 const REFUSED: &[&str] = &[
-    "ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "INHERIT", "NO", "NOT", "OF", "REPLICA",
-    "RESET", "SET",
+    "ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "NO", "NOT", "OF", "REPLICA", "RESET",
+    "SET",
 ];
 
 impl Reader<'_> {
@@ -22,6 +22,7 @@ impl Reader<'_> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         let only = self.word("ONLY");
         let name = self.table_name()?;
+        let _ = !only && self.parser.consume_token(&Token::Mul);
         if self.words(&["RENAME", "TO"]) {
             return Ok(Change::Rename { name, if_exists, to: self.table_name()?.name });
         }
@@ -136,6 +137,10 @@ impl Reader<'_> {
             AlterOperation::SetUnlogged(is_unlogged)
         } else if let Some(options) = self.parameter_action()? {
             AlterOperation::SetOptions(options)
+        } else if self.word("INHERIT") {
+            AlterOperation::Inherit(self.table_name()?)
+        } else if self.words(&["NO", "INHERIT"]) {
+            AlterOperation::NoInherit(self.table_name()?)
         } else if self.words(&["CLUSTER", "ON"]) {
             AlterOperation::ClusterOn(self.identifier()?)
         } else if self.storage_action()? {

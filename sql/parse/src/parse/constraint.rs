@@ -183,11 +183,11 @@ impl Reader<'_> {
     }
 
     fn with_attributes(&mut self, name: Option<String>, rule: Rule) -> Result<ConstraintDefinition, Stop> {
-        // No table inherits.
-        self.words(&["NO", "INHERIT"]);
+        let is_private = self.words(&["NO", "INHERIT"]);
         let not_valid = self.words(&["NOT", "VALID"]);
         let timing = self.timing()?;
         let valid = !(not_valid || self.words(&["NOT", "VALID"]));
+        let is_private = is_private || self.words(&["NO", "INHERIT"]);
         let (feature, hint) = match (&rule, timing != Timing::NotDeferrable, valid) {
             (Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_), true, _) => {
                 ("a DEFERRABLE primary key", "Use NOT NULL and UNIQUE ... DEFERRABLE.")
@@ -200,7 +200,7 @@ impl Reader<'_> {
                 _,
                 false,
             ) => ("NOT VALID on a primary key or unique constraint", "Leave it out."),
-            _ => return Ok(ConstraintDefinition { name, rule, timing, valid }),
+            _ => return Ok(ConstraintDefinition { name, rule, timing, valid, is_private }),
         };
         Err(Error::unsupported(feature, hint).into())
     }

@@ -53,6 +53,7 @@ impl CreateTable {
             distribute_by: None,
             partition_by: None,
             partition_of: None,
+            inherits: Vec::new(),
             likes,
             on_commit: None,
             is_unlogged: false,
@@ -108,6 +109,9 @@ impl Reader<'_> {
             create.partition_of = self.partition_of(&mut create.constraints)?.map(Box::new);
             if create.partition_of.is_none() {
                 self.table_elements(&mut create)?;
+                if self.word("INHERITS") {
+                    create.inherits = self.in_parentheses(|reader| reader.list(Self::table_name))?;
+                }
             }
             self.table_options(&mut create).map(|()| "CREATE TABLE")?
         };
@@ -171,7 +175,6 @@ impl Reader<'_> {
 
     /// The columns, constraints and LIKE clauses in parentheses.
     fn table_elements(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
-        self.refuse_table_clause()?;
         if self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
             return Ok(());
         }
@@ -210,7 +213,7 @@ impl Reader<'_> {
     /// The clauses after the columns. The distribution may come before or after PostgreSQL's.
     fn table_options(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
         create.distribute_by = self.distribution()?;
-        self.refuse_table_clause()?;
+
         create.partition_by = self.partition_by()?;
         self.access_method(&["USING"])?;
         if !self.words(&["WITHOUT", "OIDS"]) {
@@ -228,13 +231,6 @@ impl Reader<'_> {
         self.tablespace(&["TABLESPACE"])?;
         if create.distribute_by.is_none() {
             create.distribute_by = self.distribution()?;
-        }
-        Ok(self.refuse_table_clause()?)
-    }
-
-    fn refuse_table_clause(&self) -> Result<(), Error> {
-        if self.sees("INHERITS") {
-            return Err(Error::unsupported("INHERITS", "Use PARTITION OF or LIKE, or list the columns explicitly."));
         }
         Ok(())
     }

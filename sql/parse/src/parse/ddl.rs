@@ -192,6 +192,7 @@ pub struct CreateTable {
     pub distribute_by: Option<DistributeBy>,
     pub partition_by: Option<PartitionBy>,
     pub partition_of: Option<Box<PartitionOf>>,
+    pub inherits: Vec<TableName>,
     pub likes: Vec<Like>,
     pub on_commit: Option<OnCommit>,
     pub is_unlogged: bool,
@@ -290,6 +291,8 @@ pub struct ConstraintDefinition {
     pub timing: Timing,
     /// NOT VALID was not written.
     pub valid: bool,
+    /// NO INHERIT was written.
+    pub is_private: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -414,6 +417,8 @@ pub enum AlterOperation {
     ForceRowSecurity(bool),
     SetViewOptions(Vec<ViewOption>),
     Partition(PartitionAction),
+    Inherit(TableName),
+    NoInherit(TableName),
     /// SET UNLOGGED or SET LOGGED.
     SetUnlogged(bool),
     /// `SET (…)` of storage parameters, or `RESET (…)` for the ones without a value.

@@ -78,7 +78,11 @@ impl Reader<'_> {
 
     fn truncate(&mut self) -> Result<Change, Stop> {
         self.word("TABLE");
-        let named = self.list(|reader| Ok((reader.word("ONLY"), reader.table_name()?)))?;
+        let named = self.list(|reader| {
+            let named = (reader.word("ONLY"), reader.table_name()?);
+            let _ = reader.parser.consume_token(&sqlparser::tokenizer::Token::Mul);
+            Ok(named)
+        })?;
         let only = (0..named.len()).filter(|at| named[*at].0).collect();
         let names = named.into_iter().map(|(_, name)| name).collect();
         let restart_identity = !self.words(&["CONTINUE", "IDENTITY"]) && self.words(&["RESTART", "IDENTITY"]);

@@ -45,7 +45,7 @@ pub(crate) enum Child {
 /// All levels of partitions below one table. Keys are bound over that table's whole rows.
 #[derive(Debug, Default)]
 pub struct PartitionTree {
-    /// The first is the table itself.
+    /// The first is the table itself. Empty for inheritance, where the first leaf is the table and gets new rows.
     pub(crate) nodes: Vec<Node>,
     /// The partitions that store rows, in the order of their bounds.
     pub leaves: Vec<Arc<Table>>,
@@ -57,7 +57,7 @@ impl PartitionTree {
     /// # Errors
     /// 23514 if there is none.
     pub fn route(&self, scope: &Scope<'_>, row: &[Value]) -> Result<usize, Error> {
-        let mut node = &self.nodes[0];
+        let Some(mut node) = self.nodes.first() else { return Ok(0) };
         loop {
             let values = node.key.values(scope, row)?;
             match node.key.partitioning.find(&values)?.map(|ordinal| &node.children[ordinal]) {
@@ -127,17 +127,29 @@ pub struct Routing {
 #[derive(Debug)]
 pub struct LeafTarget {
     pub target: Arc<Target>,
-    /// The position in the leaf of each column of the ancestor; `None` if the order is the same.
+    /// The position in the leaf of each column of the ancestor; `None` if they have the same columns in one order.
     pub(crate) positions: Option<Vec<usize>>,
 }
 
 impl LeafTarget {
-    /// Reorders a whole row of the ancestor for the leaf.
+    /// Reorders a whole row of the ancestor for the leaf. Columns that only the leaf has are NULL.
     pub fn to_leaf(&self, row: Row) -> Row {
+        if self.positions.is_none() {
+            return row;
+        }
+        self.over(vec![Value::Null; self.target.table.columns.len()], row)
+    }
+
+    /// Whether it is a child by inheritance with more columns than its ancestor.
+    pub fn has_own_columns(&self) -> bool {
+        self.positions.as_ref().is_some_and(|positions| positions.len() < self.target.table.columns.len())
+    }
+
+    /// A whole row of the leaf, `own`, with the values of a whole row of the ancestor.
+    pub fn over(&self, mut own: Row, row: Row) -> Row {
         let Some(positions) = &self.positions else { return row };
-        let mut reordered = vec![Value::Null; row.len()];
-        positions.iter().zip(row).for_each(|(position, value)| reordered[*position] = value);
-        reordered
+        positions.iter().zip(row).for_each(|(position, value)| own[*position] = value);
+        own
     }
 
     /// Reorders a whole row of the leaf for the ancestor.

@@ -213,7 +213,7 @@ impl Rel {
 
     pub(super) fn reads(&self, table: &crate::catalog::Table) -> bool {
         let mut found = false;
-        let in_tree = |table: &crate::catalog::Table| table.is_partitioned() || table.parent.is_some();
+        let in_tree = |table: &crate::catalog::Table| !table.is_outside_partitioning();
         let may_share_rows = |other| in_tree(other) && in_tree(table);
         self.walk(&mut |rel| {
             found |=

@@ -1,6 +1,7 @@
 //! Constraints: `pg_constraint`, and what `information_schema` says of them.
 
 use super::information_schema::yes;
+use super::partitions::constraint_origin;
 use super::partitions::parent_constraint;
 use super::relations::number;
 use super::{Definition, Sources, array, system_table};
@@ -102,9 +103,10 @@ system_table! {
         "confupdtype" "char" = link.map_or(" ", |link| letter(link.key.on_update));
         "confdeltype" "char" = link.map_or(" ", |link| letter(link.key.on_delete));
         "confmatchtype" "char" = link.map_or(" ", |link| if link.key.match_full { "f" } else { "s" });
-        "conislocal" "bool" = parent_constraint(sources, table, &constraint).is_none();
-        "coninhcount" "int4" = i32::from(parent_constraint(sources, table, &constraint).is_some());
-        "connoinherit" "bool" = check_of(&constraint).is_none();
+        "conislocal" "bool" = constraint_origin(sources, table, &constraint).0;
+        "coninhcount" "int4" = constraint_origin(sources, table, &constraint).1;
+        "connoinherit" "bool" =
+            check_of(&constraint).is_none_or(|check| table.inheritance.private_checks.contains(&check.id));
         "conkey" "int2[]" = (!is_domain(sources, table)).then(|| column_numbers(&constraint.columns(table)));
         "confkey" "int2[]" = link.map(|link| column_numbers(&link.key.referenced));
         "conpfeqop" "oid[]" = Value::Null;

@@ -2,6 +2,7 @@
 
 use super::relations::number;
 use super::{Definition, Sources, server, system_table, types, vector};
+use crate::catalog::Column;
 use crate::catalog::{Constraint, IndexKey, PartitionKey, Partitioning, Table, oids};
 use crate::parse::ddl::Indexed;
 use crate::types::Extended;
@@ -20,7 +21,7 @@ pub(super) fn is_partition(sources: &Sources<'_>, oid: u32) -> bool {
 /// Whether the table or index with this OID has partitions.
 pub(super) fn has_partitions(sources: &Sources<'_>, oid: u32) -> bool {
     match sources.catalog.table_by_id(oid) {
-        Some(table) => !table.partitions().is_empty(),
+        Some(table) => !table.partitions().is_empty() || table.has_children(),
         None => sources.catalog.index(oid).is_some_and(|(it, _)| !sources.catalog.index_partitions(it, oid).is_empty()),
     }
 }
@@ -33,19 +34,45 @@ pub(super) fn parent_constraint(sources: &Sources<'_>, table: &Table, constraint
     sources.catalog.constraint(oid).map(|_| oid)
 }
 
-/// Pairs of a partition and its parent.
-fn links<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (u32, u32)> + use<'a> {
+/// `attislocal` and `attinhcount` of a column of the relation with this OID.
+pub(super) fn column_origin(sources: &Sources<'_>, oid: u32, column: Option<&Column>) -> (bool, i32) {
+    match (column, sources.catalog.table_by_id(oid)) {
+        (None, _) => (true, 0),
+        _ if is_partition(sources, oid) => (false, 1),
+        (Some(column), Some(table)) => {
+            (table.is_local_column(column.id), sources.catalog.column_sources(table, &column.name) as i32)
+        }
+        (_, None) => (true, 0),
+    }
+}
+
+/// `conislocal` and `coninhcount`.
+pub(super) fn constraint_origin(sources: &Sources<'_>, table: &Table, constraint: &Constraint<'_>) -> (bool, i32) {
+    match constraint {
+        _ if parent_constraint(sources, table, constraint).is_some() => (false, 1),
+        Constraint::Check(check) => (
+            !table.inheritance.nonlocal_checks.contains(&check.id),
+            sources.catalog.check_sources(table, &check.name) as i32,
+        ),
+        _ => (true, 0),
+    }
+}
+
+/// Each partition or child with a parent, and that parent's ordinal.
+fn links<'a>(sources: &Sources<'a>) -> impl Iterator<Item = ((u32, u32), i32)> + use<'a> {
     sources.tables().flat_map(|table| {
         let indexes = table.visible_indexes().filter_map(|index| Some((index.id, table.inherited_from(index.id)?)));
-        table.parent.iter().map(|parent| (table.id, parent.table)).chain(indexes)
+        let of_partition = table.parent.iter().map(|parent| (table.id, parent.table)).chain(indexes);
+        let of_child = table.inheritance.parents.iter().map(|parent| (table.id, *parent)).zip(1..);
+        of_partition.map(|link| (link, 1)).chain(of_child)
     })
 }
 
 system_table! {
-    INHERITS = "pg_catalog"."pg_inherits"(2611, PerObject(1)), |sources| links(sources), |(child, parent)| {
+    INHERITS = "pg_catalog"."pg_inherits"(2611, PerObject(1)), |sources| links(sources), |((child, parent), ordinal)| {
         "inhrelid" "oid" by Oid = Value::Oid(child);
         "inhparent" "oid" = Value::Oid(parent);
-        "inhseqno" "int4" = 1;
+        "inhseqno" "int4" = ordinal;
         "inhdetachpending" "bool" = false;
     }
 }

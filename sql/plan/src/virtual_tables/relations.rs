@@ -258,9 +258,8 @@ system_table! {
         };
         "attgenerated" "char" = attribute.column.and_then(Column::generation).map_or("", |_| "s");
         "attisdropped" "bool" = attribute.is_dropped;
-        "attislocal" "bool" = !(attribute.column.is_some() && partitions::is_partition(sources, attribute.relation));
-        "attinhcount" "int4" =
-            i32::from(attribute.column.is_some() && partitions::is_partition(sources, attribute.relation));
+        "attislocal" "bool" = partitions::column_origin(sources, attribute.relation, attribute.column).0;
+        "attinhcount" "int4" = partitions::column_origin(sources, attribute.relation, attribute.column).1;
         "attcollation" "oid" = Value::Oid(attribute.column.and_then(|column| column.collation.as_deref()).map_or(types::collation(&attribute.ty), collations::oid));
         "attacl" "text[]" = sources.catalog.table_by_id(attribute.relation).map(|table| {
             sources.acl_items(Some(&table.acl), Err(attribute.number - 1))

@@ -18,6 +18,7 @@ use crate::parse::ddl::{
 use crate::physical::access::Access;
 use crate::storage::{Transaction, current_catalog};
 use crate::value::Value;
+use quorate_levels::Feature;
 
 fn column_ids(table: &Table, names: &Names) -> Result<Vec<usize>, Error> {
     let id = |(name, _): &(String, _)| {
@@ -67,6 +68,9 @@ impl Editor<'_> {
             if let Rule::Unique(_) | Rule::Exclude(..) = definition.rule {
                 self.is_free(&table.schema, name, false)?;
             }
+            if self.merge_with_inherited_check(&table, name, definition)? {
+                return Ok(());
+            }
             admit_constraint(&table, name)?;
         }
         let named = |editor: &Self, table: &Table, columns: &[String], label| {
@@ -115,6 +119,9 @@ impl Editor<'_> {
                     semantics: self.semantics,
                 };
                 table.checks.push(check.clone());
+                if definition.is_private && !table.is_partitioned() && self.allows(Feature::Inheritance) {
+                    table.inheritance.private_checks.push(check.id);
+                }
                 // A row that fails several is refused in the name of the first.
                 table.checks.sort_by(|a, b| a.name.cmp(&b.name));
                 self.save(table.clone())?;

@@ -42,13 +42,14 @@ impl Editor<'_> {
             Change::Routine(RoutineStatement::Drop { names, .. })
             | Change::Grant(Grant { on: Objects::Routines(names), .. }) => names.iter().filter_map(routine).collect(),
             Change::CreateTable(create) => {
-                Vec::from_iter(create.partition_of.as_ref().and_then(|it| relation(&it.parent)))
+                create.partition_of.iter().map(|it| &it.parent).chain(&create.inherits).filter_map(relation).collect()
             }
             Change::AlterTable { name, operations, .. } => {
                 let partition = match &operations[..] {
                     [AlterOperation::Partition(PartitionAction::Attach(it, _) | PartitionAction::Detach(it))] => {
                         Some(it)
                     }
+                    [AlterOperation::Inherit(it) | AlterOperation::NoInherit(it)] => Some(it),
                     _ => None,
                 };
                 [name].into_iter().chain(partition).filter_map(relation).collect()

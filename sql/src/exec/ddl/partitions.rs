@@ -10,6 +10,7 @@ mod inheritance;
 
 use std::sync::Arc;
 
+pub(super) use columns::require_parent_columns;
 use inheritance::Scope as InheritanceScope;
 
 use super::Editor;
@@ -64,6 +65,10 @@ impl Editor<'_> {
                 self.rights.require_owner(&child.acl, "table", &child.name)?;
                 if child.parent.is_some() {
                     return Err(wrong_type(format!("\"{}\" is already a partition", child.name)));
+                }
+                if child.is_in_inheritance_tree() {
+                    let role = if child.inheritance.parents.is_empty() { "parent" } else { "child" };
+                    return Err(wrong_type(format!("cannot attach inheritance {role} as partition")));
                 }
                 if child.id == parent.id || self.catalog().ancestors_of(&parent).any(|it| it.id == child.id) {
                     return Err(Error::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed")

@@ -32,6 +32,11 @@ impl Editor<'_> {
         if let Some(of) = &create.partition_of {
             definitions = self.partition_columns(parent.insert(self.find_parent(&of.parent)?), &of.columns)?;
         }
+        let (parents, local_columns) =
+            (self.find_parents(create)?, Vec::from_iter(definitions.iter().map(|it| it.name.clone())));
+        if !parents.is_empty() {
+            definitions = self.merge_columns(&parents, definitions)?;
+        }
         let id = self.transaction.new_storage_id().await?;
         (self.created, self.alone) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
@@ -67,6 +72,9 @@ impl Editor<'_> {
             Box::pin(self.copy_parts(id, like, source)).await?;
         }
         self.add_constraints(id, &create.constraints).await?;
+        if !parents.is_empty() {
+            Box::pin(self.inherit_at_creation(id, &parents, &local_columns)).await?;
+        }
         let mut table = self.table(id);
         table.distribution = match &create.distribute_by {
             // A new partition has the columns of its parent in the same positions.
@@ -206,7 +214,9 @@ impl Editor<'_> {
         let table = self.table(id);
         operations.iter().try_for_each(|operation| admit_operation(&table, operation))?;
         operations.iter().try_for_each(|operation| self.admit_in_tree(&table, operation, only))?;
+        operations.iter().try_for_each(|operation| self.admit_for_children(&table, operation, only))?;
         self.alone &= !table.is_partitioned()
+            && !table.has_children()
             && matches!(
                 operations,
                 [AlterOperation::AlterType(_)
@@ -229,6 +239,10 @@ impl Editor<'_> {
         };
         for pass in 0..3 {
             let operations = operations.iter().filter(|operation| pass_of(operation) == pass).collect();
+            if table.has_children() {
+                Box::pin(self.alter_with_children(id, operations, only)).await?;
+                continue;
+            }
             match only || table.partitions().is_empty() {
                 true => self.alter_in_one_pass(id, operations).await?,
                 false => Box::pin(self.alter_with_partitions(id, operations)).await?,
@@ -264,7 +278,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    async fn alter_in_one_pass(&mut self, id: u32, operations: Vec<&AlterOperation>) -> Result<(), Error> {
+    pub(super) async fn alter_in_one_pass(&mut self, id: u32, operations: Vec<&AlterOperation>) -> Result<(), Error> {
         let (mut types, mut added) = (Vec::new(), Vec::new());
         for operation in operations {
             match operation {
@@ -298,6 +312,8 @@ impl Editor<'_> {
                 AlterOperation::SetOptions(options) => self.set_options(id, options)?,
                 AlterOperation::SetUnlogged(value) => self.set_unlogged(id, *value)?,
                 AlterOperation::SetColumnOptions(name, options) => self.set_column_options(id, name, options)?,
+                AlterOperation::Inherit(parent) => self.add_parent(id, parent)?,
+                AlterOperation::NoInherit(parent) => self.remove_parent(id, parent)?,
                 AlterOperation::ClusterOn(name) => {
                     let table = self.table(id);
                     if table.visible_indexes().all(|index| index.name != *name) {
@@ -329,8 +345,15 @@ impl Editor<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot truncate only a partitioned table")
                 .with_hint("Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly."));
         }
-        // The privilege on a partitioned table covers its partitions.
+        // The privilege on a partitioned table or a parent covers the tables below it.
         let (mut done, mut visited, mut covered) = (0, 0, Vec::new());
+        let whole = (0..names.len()).filter(|at| !only.contains(at)).filter_map(|at| catalog.table_by_id(ids[at]));
+        for heir in Vec::from_iter(whole.flat_map(|table| catalog.heirs_of(table))) {
+            if !ids.contains(&heir.id) {
+                ids.push(heir.id);
+                covered.push(heir.id);
+            }
+        }
         while let Some(id) = ids.get(done) {
             let mut table = self.table(*id);
             if !covered.contains(id) {

@@ -50,7 +50,7 @@ fn bodies(plan: &Plan) -> impl Iterator<Item = &Body> {
 /// The ids of the tables that a plan changes, directly or by referential actions.
 fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
     let mut ids = Vec::from_iter(bodies(plan).filter_map(Body::target).map(|table| table.id));
-    let mut next = 0;
+    ids.extend(bodies(plan).filter_map(Body::target).flat_map(|table| catalog.descendants_of(table)).map(|table| table.id)); let mut next = 0;
     while let Some(id) = ids.get(next).copied() {
         next += 1;
         for reference in catalog.table_by_id(id).into_iter().flat_map(|table| &table.references) {

@@ -14,7 +14,7 @@ use crate::storage::Transaction;
 
 /// The tables with TRUNCATE triggers that a statement empties, in its order. `None` if the DDL will fail.
 fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option<Vec<Arc<Table>>> {
-    let Change::Truncate { names, cascade, .. } = change else { return None };
+    let Change::Truncate { names, only, cascade, .. } = change else { return None };
     let (rights, mut tables) = (run.context.rights().ok()?, Vec::<Arc<Table>>::new());
     for name in names {
         let table = find_table(catalog, &run.context, name).ok()?;
@@ -34,7 +34,11 @@ fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option
         }
         done += 1;
     }
-    for partition in tables.clone().iter().flat_map(|table| catalog.descendants_of(table)) {
+    let whole = names.iter().enumerate().filter(|(at, _)| !only.contains(at));
+    let heirs = whole
+        .filter_map(|(_, name)| find_table(catalog, &run.context, name).ok())
+        .flat_map(|table| catalog.heirs_of(table));
+    for partition in tables.clone().iter().flat_map(|table| catalog.descendants_of(table)).chain(heirs) {
         if tables.iter().all(|known| known.id != partition.id) {
             tables.push(partition.clone());
         }

@@ -14,12 +14,14 @@ use crate::exec::partition_writer::PartitionWriter;
 use crate::exec::parts::is_self_modified;
 use crate::exec::row_writer::RowWriter;
 use crate::exec::source::Found;
+use crate::exec::source::fetch;
 use crate::exec::triggers::Triggers;
 use crate::exec::upsert::Upserter;
 use crate::exec::{Reader, Run};
 use crate::key;
 use crate::physical::access::Access;
 use crate::physical::statement::InsertPlan;
+use crate::storage::ReadMode;
 use crate::storage::{IfLocked, Placement, RowLock, Transaction};
 use crate::value::{Row, Value};
 
@@ -130,7 +132,20 @@ impl Changes<'_> {
         let in_leaf = |Found { key, row, .. }| {
             Placement::of_key(&target.table, &key).map(|placement| Found { placement, key, row: leaf.to_leaf(row) })
         };
-        let (old, mut new) = (old.map(in_leaf).transpose()?, new.map(|new| leaf.to_leaf(new)));
+        let mut old = old.map(in_leaf).transpose()?;
+        let mut new = match old.as_mut().filter(|_| leaf.has_own_columns()) {
+            None => new.map(|new| leaf.to_leaf(new)),
+            Some(old) => {
+                // The statement's query has not read the columns that only the child has. The row is locked already.
+                let (access, key) = (Access::whole_rows(target.table.clone()), [(old.placement, old.key.clone())]);
+                let mode = ReadMode::Lock(RowLock::for_change(new.is_none()));
+                let Some(whole) = fetch(&access, &key, mode, transaction).await?.pop() else {
+                    return self.refuse_modified(&old.key, new.is_some(), transaction);
+                };
+                *old = whole;
+                new.map(|new| leaf.over(old.row.clone(), new))
+            }
+        };
         if !self.before_row(old.as_ref(), new.as_mut(), transaction).await? {
             return Ok(());
         }

@@ -274,6 +274,7 @@ fn table_message(table: &Table) -> messages::Table {
         uses: table.uses.iter().map(routines::edge_message).collect(),
         partitioning: table.partitioning.as_deref().map(partitions::partitioning_message),
         parent: table.parent.as_ref().map(partitions::parent_message),
+        inheritance: Some(table.inheritance.clone()).filter(|it| *it != Default::default()),
     }
 }
 
@@ -327,6 +328,7 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         uses: read_all(stored.uses, routines::read_edge)?,
         partitioning: stored.partitioning.map(partitions::read_partitioning).transpose()?.map(Into::into),
         parent: stored.parent.map(partitions::read_parent),
+        inheritance: stored.inheritance.unwrap_or_default(),
         ..Table::new(0, "")
     })
 }

@@ -69,9 +69,9 @@ fn keeps_routing(old: &Table, new: &Table) -> bool {
 }
 
 impl Table {
-    /// Whether it is neither partitioned nor a partition.
+    /// Whether it is in no tree of partitions or of inheritance.
     pub fn is_outside_partitioning(&self) -> bool {
-        self.partitioning.is_none() && self.parent.is_none()
+        self.partitioning.is_none() && self.parent.is_none() && !self.is_in_inheritance_tree()
     }
 }
 

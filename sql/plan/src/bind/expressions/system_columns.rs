@@ -106,9 +106,19 @@ impl Binder<'_> {
         let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
         match (name, table, &self.returned_xmax) {
             // The present bounds need not be those of the snapshot.
-            ("tableoid", Some(table), _) if table.is_partitioned() && !self.pasts.is_empty() => {
-                let feature = "tableoid of a partitioned table with AS OF SYSTEM TIME";
+            ("tableoid", Some(table), _)
+                if (table.is_partitioned() || table.has_children()) && !self.pasts.is_empty() =>
+            {
+                let feature = "tableoid of a parent table with AS OF SYSTEM TIME";
                 Err(Error::unsupported(feature, "Use BEGIN AS OF SYSTEM TIME.").located(position))
+            }
+            ("tableoid", Some(table), _) if table.has_children() => {
+                if is_returning && distance == 0 {
+                    let feature = "tableoid of a table with children in RETURNING";
+                    return Err(Error::unsupported(feature, "Name the child table instead.").located(position));
+                }
+                let key = (Expr::Column(level.key_place(relation)), Type::Bytea);
+                Ok(Some(super::tableoid::heir_oid(self.catalog, table, key)))
             }
             ("tableoid", ..) => {
                 let leaf =

@@ -1,9 +1,12 @@
-//! `tableoid` of a partitioned table. A row is always in the leaf that its key leads to, so the value is computed.
+//! `tableoid` of a table with partitions or children. The value is computed: a row is always in the leaf that its
+//! partition key leads to, and the storage id in a row's key tells the child.
 
 use std::sync::Arc;
 
 use super::system_columns::stable_call;
 use crate::bind::binder::Binder;
+use crate::bind::binder::Typed;
+use crate::catalog::Catalog;
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::error::Error;
@@ -25,6 +28,21 @@ fn leaf_oid(context: &dyn EvalContext, mut arguments: &[Value]) -> Result<Value,
         }
     }
     Ok(found)
+}
+
+/// The arguments are a row's key, and then the storage id and the OID of each table that may hold it.
+fn oid_by_storage(_: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
+    let [Value::Bytes(key), tables @ ..] = arguments else { return Ok(Value::Null) };
+    let storage = crate::key::storage_id(key).map(Value::Oid);
+    Ok(tables.chunks(2).find(|pair| Some(&pair[0]) == storage.as_ref()).map_or(Value::Null, |pair| pair[1].clone()))
+}
+
+/// The OID of the table or heir that holds the row with `key`.
+pub(super) fn heir_oid(catalog: &Catalog, table: &Table, key: (Expr, Type)) -> Typed {
+    let tables = [table].into_iter().chain(catalog.heirs_of(table).into_iter().map(|heir| &**heir));
+    let ids = tables.flat_map(|table| [table.storage_id, table.id]);
+    let arguments = [key].into_iter().chain(ids.map(|id| (Expr::Constant(Value::Oid(id)), Type::Oid)));
+    stable_call("table_of_row", arguments.collect(), Type::Oid, Body::Code(oid_by_storage))
 }
 
 impl Binder<'_> {

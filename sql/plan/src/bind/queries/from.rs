@@ -12,7 +12,7 @@ use crate::bind::expressions::routine_lookup::FunctionName;
 use crate::bind::level::{Relation, RelationColumn};
 use crate::bind::needs::On;
 use crate::bind::writes::changes::copied_columns;
-use crate::bind::writes::partitions::as_named;
+use crate::bind::writes::partitions::is_only;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
@@ -80,9 +80,7 @@ impl Binder<'_> {
                 let locked = self.outer.last().map_or(&[][..], |level| &level.locked);
                 let is_locked = locked.iter().any(|of| of.as_ref().is_none_or(|of| *of == own));
                 let (mut source, relation) = self.named_source(&name, alias.as_ref(), is_locked)?;
-                if let BoundSource::Table(access) = &mut source {
-                    access.table = as_named(access.table.clone(), factor);
-                }
+                self.scan_as_named(&mut source, is_only(factor));
                 Ok((source, relation, false))
             }
             TableFactor::Table {
@@ -237,6 +235,10 @@ impl Binder<'_> {
 
     fn table_columns(&mut self, name: &TableName, wanted: Option<Vec<usize>>) -> Result<BoundQuery, Error> {
         let (mut source, relation) = self.named_source(name, None, false)?;
+        // COPY names its columns, and leaves the heirs out.
+        if wanted.is_none() {
+            self.scan_as_named(&mut source, false);
+        }
         let wanted = wanted.unwrap_or_else(|| relation.visible_columns());
         relation.named.iter().for_each(|named| named.note(wanted.iter().copied()));
         source = match source {

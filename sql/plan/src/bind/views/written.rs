@@ -16,7 +16,7 @@ use crate::bind::needs::{CheckedAs, Named, On};
 use crate::bind::queries::joins::FromTree;
 use crate::bind::queries::output::Output;
 use crate::bind::writes::assignment::target::AssignmentTarget;
-use crate::bind::writes::partitions::as_named;
+use crate::bind::writes::partitions::is_only;
 use crate::bind::writes::upsert::with_columns_renamed;
 use crate::catalog::{Table, Updatability};
 use crate::error::{Error, SqlState};
@@ -188,7 +188,7 @@ impl Binder<'_> {
             let name = binder.table_name(name)?;
             let mut below = binder.table(&name)?;
             if event != Some(TriggerEvent::Insert) {
-                below = as_named(below, &select.from[0].relation);
+                below = binder.as_named(below, is_only(&select.from[0].relation));
             }
             let mut written = binder.resolve_view(&below, event)?;
             let (values, conditions) = binder.bind_layer(&mut written, select, &name, alias)?;

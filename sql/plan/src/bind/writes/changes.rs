@@ -7,7 +7,7 @@ use sqlparser::ast::{self, InsertOverriding, SetExpr};
 
 use super::assignment::assigned_pairs;
 use super::assignment::target::AssignmentTarget;
-use super::partitions::as_named;
+use super::partitions::is_only;
 use super::values::{too_few_values, too_many_values};
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
@@ -308,7 +308,10 @@ impl Binder<'_> {
             "DELETE" => Some(TriggerEvent::Delete),
             _ => None,
         };
-        let table = as_named(self.written_table(name, event)?, &target.relation);
+        let table = self.written_table(name, event)?;
+        // The query of a view has decided for the table below it.
+        let table =
+            if self.written_view(&table).is_some() { table } else { self.as_named(table, is_only(&target.relation)) };
         let relation = self.written_relation(&table, alias.as_ref().map(|alias| fold(&alias.name)));
         Ok((table, relation))
     }

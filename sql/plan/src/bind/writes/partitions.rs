@@ -14,20 +14,43 @@ use crate::error::Error;
 use crate::logical::conditions::same;
 use crate::logical::expression::Expr;
 use crate::logical::partitions::{BoundKey, Child, LeafTarget, Node, PartitionConstraint, PartitionTree, Routing};
+use crate::logical::query::BoundSource;
 use crate::logical::statement::BoundUpsert;
 use crate::logical::target::{BoundIndex, Target};
 use crate::parse::ddl::Indexed;
 
-/// The table that `factor` names: after ONLY, a partitioned table has no partitions and so no rows.
-pub(crate) fn as_named(table: Arc<Table>, factor: &ast::TableFactor) -> Arc<Table> {
-    let is_only =
-        matches!(factor, ast::TableFactor::Table { inheritance: Some(ast::TableInheritance::Only { .. }), .. });
-    let Some(partitioning) = table.partitioning.as_deref().filter(|_| is_only) else { return table };
-    let partitioning = Some(Arc::new(Partitioning { partitions: Vec::new(), ..partitioning.clone() }));
-    Arc::new(Table { partitioning, ..Table::clone(&table) })
+/// Whether ONLY precedes the name of a table.
+pub(crate) fn is_only(factor: &ast::TableFactor) -> bool {
+    matches!(factor, ast::TableFactor::Table { inheritance: Some(ast::TableInheritance::Only { .. }), .. })
 }
 
 impl Binder<'_> {
+    /// The rows that the name of a table stands for: those of its heirs too, unless it follows ONLY. After ONLY, a
+    /// partitioned table has no partitions and so no rows.
+    pub(crate) fn as_named(&mut self, table: Arc<Table>, is_only: bool) -> Arc<Table> {
+        if is_only {
+            let Some(partitioning) = table.partitioning.as_deref() else { return table };
+            let partitioning = Some(Arc::new(Partitioning { partitions: Vec::new(), ..partitioning.clone() }));
+            return Arc::new(Table { partitioning, ..Table::clone(&table) });
+        }
+        for heir in self.catalog.heirs_of(&table) {
+            match self.tables.iter().any(|known| known.id == heir.id) {
+                true => self.repeated_tables.extend([heir.id]),
+                false => self.tables.push(heir.clone()),
+            }
+        }
+        self.catalog.with_children(table)
+    }
+
+    /// [`Binder::as_named`] for a scan, which may be of a historical snapshot.
+    pub(crate) fn scan_as_named(&mut self, source: &mut BoundSource, is_only: bool) {
+        let BoundSource::Table(scan) = source else { return };
+        scan.table = match scan.past.as_ref().filter(|_| !is_only) {
+            Some(past) => past.catalog().with_children(scan.table.clone()),
+            None => self.as_named(scan.table.clone(), is_only),
+        };
+    }
+
     fn bound_key(&self, table: &Arc<Table>, rows: &Table) -> Result<BoundKey, Error> {
         let partitioning =
             table.partitioning.clone().ok_or_else(|| Error::internal("a parent has no partition key"))?;
@@ -42,6 +65,12 @@ impl Binder<'_> {
 
     /// The tree below a partitioned table of `catalog`, which may be a historical one.
     pub(crate) fn partition_tree(&self, catalog: &Catalog, root: &Arc<Table>) -> Result<PartitionTree, Error> {
+        if root.is_union_of_children() {
+            return Ok(PartitionTree {
+                nodes: Vec::new(),
+                leaves: catalog.partitions_of(root).into_iter().cloned().collect(),
+            });
+        }
         let mut tree = PartitionTree::default();
         self.add_node(catalog, root, root, &mut tree).map(|_| tree)
     }
@@ -90,7 +119,7 @@ impl Binder<'_> {
             self.assigned_columns.replace(assigned.iter().map(|column| positions[*column]).collect());
             leaves.push(LeafTarget {
                 target: self.target(leaf.clone())?,
-                positions: Some(positions).filter(|it| !it.is_sorted()),
+                positions: Some(positions).filter(|it| !it.iter().copied().eq(0..leaf.columns.len())),
             });
         }
         self.assigned_columns.replace(assigned);
@@ -124,6 +153,7 @@ impl Binder<'_> {
     /// Whether the statement reads a table that shares rows with `table`.
     pub(crate) fn reads_rows_of(&self, table: &Table) -> bool {
         self.reads(table)
+            || (table.is_in_inheritance_tree() && self.repeated_tables.contains(&table.id))
             || self.catalog.ancestors_of(table).chain(self.catalog.descendants_of(table)).any(|it| self.reads(it))
     }
 

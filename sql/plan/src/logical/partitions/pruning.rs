@@ -224,10 +224,13 @@ impl Pruning {
 
     /// Whether execution is likely to choose one partition of the top level.
     pub(crate) fn chooses_one(&self) -> bool {
-        self.restrictions[0].has_late_equality()
+        self.restrictions.first().is_some_and(Restriction::has_late_equality)
     }
 
     fn leaves(&self, known: &dyn Fn(&Expr) -> Option<Value>) -> Vec<usize> {
+        if self.tree.nodes.is_empty() {
+            return (0..self.tree.leaves.len()).collect();
+        }
         let (mut leaves, mut pending) = (Vec::new(), vec![0]);
         while let Some(index) = pending.pop() {
             let node = &self.tree.nodes[index];

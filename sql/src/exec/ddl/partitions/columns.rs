@@ -17,6 +17,12 @@ pub(super) fn require_same_columns(parent: &Table, child: &Table) -> Result<(), 
         ))
         .with_detail("The new partition may contain only the columns present in parent."));
     }
+    require_parent_columns(parent, child)
+}
+
+/// Fails unless `child` has the columns of `parent`, in any order.
+pub(in crate::exec::ddl) fn require_parent_columns(parent: &Table, child: &Table) -> Result<(), Error> {
+    let mismatch = |message: String| Error::new(SqlState::DATATYPE_MISMATCH, message);
     for column in &parent.columns {
         let name = &column.name;
         let missing = || mismatch(format!("child table is missing column \"{name}\""));
@@ -35,7 +41,7 @@ pub(super) fn require_same_columns(parent: &Table, child: &Table) -> Result<(), 
             (Some(_), None) => {
                 return Err(mismatch(format!("column \"{name}\" in child table must be a generated column")));
             }
-            (None, Some(_)) => {
+            (None, Some(_)) if parent.is_partitioned() => {
                 return Err(mismatch(format!("column \"{name}\" in child table must not be a generated column")));
             }
             _ => {}
@@ -46,7 +52,7 @@ pub(super) fn require_same_columns(parent: &Table, child: &Table) -> Result<(), 
 
 impl Editor<'_> {
     /// 42804 unless the generated columns of a table that is to be attached are computed as the parent's.
-    pub(super) fn require_same_generation(&self, parent: &Table, child: &Table) -> Result<(), Error> {
+    pub(in crate::exec::ddl) fn require_same_generation(&self, parent: &Table, child: &Table) -> Result<(), Error> {
         for column in &parent.columns {
             let own = &child.columns[child.find_column(&column.name)?];
             let Some(texts) = column.generation().zip(own.generation()) else { continue };
@@ -59,8 +65,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// A column of a partitioned table as a partition gets it. Identity stays with the parent.
-    fn inherited_column(&self, column: &Column) -> ColumnDefinition {
+    /// A column as a partition or a child gets it. Identity stays with the parent.
+    pub(in crate::exec::ddl) fn inherited_column(&self, column: &Column) -> ColumnDefinition {
         let text = column.default.as_ref().filter(|_| !column.is_identity());
         let text = text.map(|text| self.context.binder().with_visible_names(text));
         ColumnDefinition {

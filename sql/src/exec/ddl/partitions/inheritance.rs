@@ -388,14 +388,14 @@ impl Editor<'_> {
         self.add_index(child, copy).await.map(|()| id)
     }
 
-    fn has_check(&self, child: &Table, check: &Check) -> Option<u32> {
+    pub(in crate::exec::ddl) fn has_check(&self, child: &Table, check: &Check) -> Option<u32> {
         let own = child.checks.iter().find(|own| own.name == check.name && (own.valid || !check.valid))?;
         self.context.binder().is_same_condition(child, [&own.expression, &check.expression]).then_some(own.id)
     }
 
     /// 42804 unless a table that is to be attached has all checks of the parent.
-    pub(super) fn require_parent_checks(&self, parent: &Table, child: &Table) -> Result<(), Error> {
-        let Some(check) = parent.checks.iter().find(|check| self.has_check(child, check).is_none()) else {
+    pub(in crate::exec::ddl) fn require_parent_checks(&self, parent: &Table, child: &Table) -> Result<(), Error> {
+        let Some(check) = parent.inheritable_checks().find(|check| self.has_check(child, check).is_none()) else {
             return Ok(());
         };
         let message = match child.constraint(&check.name) {
@@ -408,7 +408,7 @@ impl Editor<'_> {
         Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
     }
 
-    async fn inherit_check(&mut self, child: &Table, check: &Check) -> Result<u32, Error> {
+    pub(in crate::exec::ddl) async fn inherit_check(&mut self, child: &Table, check: &Check) -> Result<u32, Error> {
         if let Some(own) = self.has_check(child, check) {
             return Ok(own);
         }
@@ -416,7 +416,7 @@ impl Editor<'_> {
             (Some(check.name.clone()), Rule::Check(self.context.binder().with_visible_names(&check.expression)));
         self.add_constraint(
             child.id,
-            &ConstraintDefinition { name, rule, timing: Timing::NotDeferrable, valid: check.valid },
+            &ConstraintDefinition { name, rule, timing: Timing::NotDeferrable, valid: check.valid, is_private: false },
         )
         .await?;
         Ok(self.table(child.id).find_constraint(&check.name)?.id())

@@ -170,6 +170,8 @@ pub(super) struct Table {
     pub partitioning: Option<PartitioningMessage>,
     #[prost(message, optional, tag = "22")]
     pub parent: Option<ParentMessage>,
+    #[prost(message, optional, tag = "27")]
+    pub inheritance: Option<crate::catalog::Inheritance>,
 }
 
 /// A column. Its type is in the table's layout.

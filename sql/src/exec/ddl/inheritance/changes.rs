@@ -1,0 +1,222 @@
+//! ALTER TABLE in an inheritance tree: the actions that are refused, and those that the children follow.
+
+use std::collections::BTreeSet;
+
+use super::Editor;
+use crate::catalog::Column;
+use crate::catalog::{Check, Table};
+use crate::error::{Error, SqlState};
+use crate::exec::ddl::partitions::require_parent_columns;
+use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Filling, Rule};
+
+fn invalid_table(message: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_TABLE_DEFINITION, message.into())
+}
+
+fn inheritable_check<'t>(table: &'t Table, name: &str) -> Option<&'t Check> {
+    table.inheritable_checks().find(|check| check.name == name)
+}
+
+/// The column that an action must change in the whole tree at once, and the action's verb in messages.
+fn changed_everywhere(operation: &AlterOperation) -> Option<(&str, &'static str)> {
+    match operation {
+        AlterOperation::AlterType(change) => Some((&change.column, "alter")),
+        AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. }) => Some((name, "alter")),
+        AlterOperation::AlterColumn(name, ColumnChange::Rename(_)) => Some((name, "rename")),
+        _ => None,
+    }
+}
+
+/// The changes of a table that its children cannot tell from its new definition.
+struct Changes<'a> {
+    dropped_checks: Vec<&'a str>,
+    /// The columns that have become NOT NULL. A child may allow NULL in others.
+    not_null: Vec<&'a str>,
+}
+
+impl Editor<'_> {
+    /// Refuses an action that would leave a child without a column or check of a parent.
+    pub(in crate::exec::ddl) fn admit_for_children(
+        &self,
+        table: &Table,
+        operation: &AlterOperation,
+        only: bool,
+    ) -> Result<(), Error> {
+        if !table.is_in_inheritance_tree() {
+            return Ok(());
+        }
+        let (catalog, leaves_children) = (self.catalog(), only && table.has_children());
+        let heirs = catalog.heirs_of(table);
+        let in_subtree = |id: u32| id == table.id || heirs.iter().any(|heir| heir.id == id);
+        // A parent outside the subtree does not follow the change.
+        let has_other_source = |has: &dyn Fn(&Table) -> bool| {
+            let parents = heirs.iter().map(|heir| &***heir).chain([table]).flat_map(|it| catalog.parents_of(it));
+            parents.filter(|parent| !in_subtree(parent.id)).any(|parent| has(parent))
+        };
+        let message = match (operation, changed_everywhere(operation)) {
+            (_, Some((name, verb))) if table.column(name).is_some() => {
+                if has_other_source(&|parent| parent.column(name).is_some()) {
+                    format!("cannot {verb} inherited column \"{name}\"")
+                } else if leaves_children {
+                    format!("inherited column \"{name}\" must be changed in child tables too")
+                } else {
+                    return Ok(());
+                }
+            }
+            (AlterOperation::DropColumn { name, .. }, _) if catalog.column_sources(table, name) > 0 => {
+                format!("cannot drop inherited column \"{name}\"")
+            }
+            (AlterOperation::AddColumn { .. }, _) if leaves_children => {
+                "column must be added to child tables too".into()
+            }
+            (AlterOperation::AddColumn { column, .. }, _)
+                if table.has_children() && matches!(column.filling, Some(Filling::Identity(..))) =>
+            {
+                "cannot recursively add identity column to table that has child tables".into()
+            }
+            (AlterOperation::AddConstraint(new), _)
+                if leaves_children && !new.is_private && matches!(new.rule, Rule::Check(_)) =>
+            {
+                "constraint must be added to child tables too".into()
+            }
+            (AlterOperation::ValidateConstraint(name), _)
+                if leaves_children && inheritable_check(table, name).is_some() =>
+            {
+                "constraint must be validated on child tables too".into()
+            }
+            (AlterOperation::DropConstraint { name, .. }, _) if catalog.check_sources(table, name) > 0 => {
+                format!("cannot drop inherited constraint \"{name}\" of relation \"{}\"", table.name)
+            }
+            (AlterOperation::RenameConstraint { from, .. }, _) if inheritable_check(table, from).is_some() => {
+                if has_other_source(&|parent| inheritable_check(parent, from).is_some()) {
+                    format!("cannot rename inherited constraint \"{from}\"")
+                } else if leaves_children {
+                    format!("inherited constraint \"{from}\" must be renamed in child tables too")
+                } else {
+                    return Ok(());
+                }
+            }
+            _ => return Ok(()),
+        };
+        Err(invalid_table(message))
+    }
+
+    /// One pass of ALTER TABLE over a table with children.
+    pub(in crate::exec::ddl) async fn alter_with_children(
+        &mut self,
+        id: u32,
+        operations: Vec<&AlterOperation>,
+        only: bool,
+    ) -> Result<(), Error> {
+        if operations.is_empty() {
+            return Ok(());
+        }
+        let (catalog, old) = (self.catalog(), self.table(id));
+        let heirs = if only { Vec::new() } else { catalog.heirs_of(&old) };
+        // Columns go from the heirs first, because their defaults may use a sequence that goes with the parent's.
+        for operation in operations.iter().filter(|_| !only) {
+            if let AlterOperation::DropColumn { name, cascade, .. } = operation {
+                self.drop_from_heirs(&old, name, *cascade).await?;
+            }
+        }
+        self.alter_in_one_pass(id, operations.clone()).await?;
+        let is_repeated = |operation: &&&AlterOperation| match operation {
+            AlterOperation::AlterColumn(name, ColumnChange::Default(_) | ColumnChange::NotNull(_)) => {
+                old.column(name).is_some()
+            }
+            AlterOperation::RenameConstraint { from: name, .. } | AlterOperation::ValidateConstraint(name) => {
+                inheritable_check(&old, name).is_some()
+            }
+            other => changed_everywhere(other).is_some_and(|(name, _)| old.column(name).is_some()),
+        };
+        let repeated = Vec::from_iter(operations.iter().filter(is_repeated).copied());
+        for heir in heirs.iter().filter(|_| !repeated.is_empty()) {
+            self.rights.require_owner(&heir.acl, "table", &heir.name)?;
+            self.alter_in_one_pass(heir.id, repeated.clone()).await?;
+        }
+        let dropped = operations.iter().filter_map(|operation| match operation {
+            AlterOperation::DropConstraint { name, .. } if !only => inheritable_check(&old, name).map(|_| &name[..]),
+            _ => None,
+        });
+        let new = self.table(id);
+        let is_new = |column: &&Column| !old.columns.iter().any(|was| was.id == column.id && was.not_null);
+        let not_null = new.columns.iter().filter(|column| column.not_null && !only).filter(is_new);
+        let changes =
+            Changes { dropped_checks: dropped.collect(), not_null: not_null.map(|it| &it.name[..]).collect() };
+        self.update_children(id, &changes).await
+    }
+
+    /// Drops a column from the heirs that have it only through `table`.
+    async fn drop_from_heirs(&mut self, table: &Table, name: &str, cascade: bool) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let (heirs, mut losing) = (catalog.heirs_of(table), BTreeSet::from([table.id]));
+        loop {
+            let loses = |heir: &Table| {
+                let parents = catalog.parents_of(heir);
+                heir.column(name).is_some_and(|at| !heir.is_local_column(heir.columns[at].id))
+                    && parents.iter().all(|parent| parent.column(name).is_none() || losing.contains(&parent.id))
+            };
+            let Some(next) = heirs.iter().find(|heir| !losing.contains(&heir.id) && loses(heir)) else { break };
+            losing.insert(next.id);
+        }
+        for heir in heirs.iter().rev().filter(|heir| losing.contains(&heir.id)) {
+            self.rights.require_owner(&heir.acl, "table", &heir.name)?;
+            self.drop_column(heir.id, name, cascade).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the tables below a changed one the columns, NOT NULL constraints and checks that they lack, and takes
+    /// dropped checks from those that have no other reason to keep them.
+    async fn update_children(&mut self, id: u32, changes: &Changes<'_>) -> Result<(), Error> {
+        let mut pending = vec![id];
+        while let Some(id) = pending.pop() {
+            crate::cancel::check_interrupt()?;
+            let parent = self.table(id);
+            for child in &parent.inheritance.children {
+                let before = self.table(*child);
+                self.update_child(&parent, &before, changes).await?;
+                let after = self.table(*child);
+                if (&before.columns, &before.checks) != (&after.columns, &after.checks) {
+                    self.rights.require_owner(&before.acl, "table", &before.name)?;
+                    pending.push(*child);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn update_child(&mut self, parent: &Table, child: &Table, changes: &Changes<'_>) -> Result<(), Error> {
+        for column in &parent.columns {
+            let Some(own) = child.column(&column.name).map(|at| &child.columns[at]) else {
+                self.pass_column(child.id, &self.inherited_column(column)).await?;
+                continue;
+            };
+            if !own.not_null && changes.not_null.contains(&&column.name[..]) {
+                self.alter_column(child.id, &column.name, &ColumnChange::NotNull(true)).await?;
+            }
+        }
+        let catalog = self.catalog();
+        for name in changes.dropped_checks.iter().filter(|name| catalog.check_sources(child, name) == 0) {
+            if child.checks.iter().any(|it| it.name == *name && child.inheritance.nonlocal_checks.contains(&it.id)) {
+                self.drop_constraint(child.id, name, true, false).await?;
+            }
+        }
+        for check in parent.inheritable_checks() {
+            self.pass_check(child.id, check).await?;
+        }
+
+        let mut required = parent.clone();
+        required.columns.iter_mut().for_each(|column| column.not_null = false);
+        require_parent_columns(&required, &self.table(child.id))?;
+        if child.inheritance.nonlocal_columns.is_empty() && child.inheritance.nonlocal_checks.is_empty() {
+            return Ok(());
+        }
+        self.adopt_orphaned_parts(child.id)
+    }
+
+    async fn pass_column(&mut self, id: u32, column: &ColumnDefinition) -> Result<(), Error> {
+        self.add_column(id, column, false).await?;
+        self.edit(id, |table| table.inheritance.nonlocal_columns.extend(table.columns.last().map(|it| it.id as u32)))
+    }
+}
