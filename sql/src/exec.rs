@@ -35,6 +35,7 @@ mod parts;
 mod profile;
 mod pushdown;
 mod reader;
+mod referenced_partitions;
 mod referential_actions;
 pub(crate) mod routines;
 mod row_limits;

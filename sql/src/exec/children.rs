@@ -55,6 +55,7 @@ pub(super) async fn children(
     let is_exact = index.is_some_and(|index| parts(&index) == columns.len());
     let position = |(values, at): (&Row, usize)| Ok((key::encode_key(0, values)?, at));
     let search = ChildSearch {
+        catalog: &context.catalog,
         link,
         parents,
         purpose,
@@ -96,6 +97,7 @@ fn concurrent_delete() -> Error {
 }
 
 struct ChildSearch<'a> {
+    catalog: &'a crate::catalog::Catalog,
     link: Link<'a>,
     parents: &'a [Row],
     purpose: Purpose,
@@ -112,7 +114,9 @@ impl ChildSearch<'_> {
     async fn guard(&self, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         // Others cannot add children to parents that do not exist.
         let has_entries = !matches!(self.purpose, Purpose::Refuse { of_parent: false, .. });
-        transaction.guard_entries(&parent_entries(self.link, if has_entries { self.parents } else { &[] })?).await
+        transaction
+            .guard_entries(&parent_entries(self.catalog, self.link, if has_entries { self.parents } else { &[] })?)
+            .await
     }
 
     /// Searches in a new view, and then locks the children that are to change.

@@ -17,9 +17,11 @@ use super::children::{Purpose, children};
 use super::exclusion::Exclusion;
 use super::index_reader::rows_named;
 use super::is_identical;
+use super::referenced_partitions::by_leaf;
 use super::referential_actions::{Actions, Circles, Firing, Step};
 use super::source::KEYS_AT_ONCE;
 use super::triggers::is_replica;
+use crate::catalog::Catalog;
 use crate::catalog::definition::column_list;
 use crate::catalog::{Constraint, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
@@ -91,6 +93,28 @@ impl Obligations {
             }
         }
         Ok(has_gone)
+    }
+
+    /// Turns the deletion of `old` from a partition, which was noted last, into an update to `new` for the foreign
+    /// keys that reference an ancestor: the row moves to another partition.
+    pub(super) fn note_move(
+        &mut self,
+        catalog: &Catalog,
+        table: &Table,
+        old: &[Value],
+        new: &[Value],
+    ) -> Result<(), Error> {
+        for reference in &table.references {
+            let key = (reference.foreign_key, reference.child);
+            let [old, new] = [old, new].map(|row| table.pick(&reference.referenced, row));
+            if catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
+                && let Some(gone) =
+                    self.gone.get_mut(&key).and_then(|gone| gone.last_mut()).filter(|gone| gone.0 == old)
+            {
+                gone.1 = Some(new);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn note_values(&mut self, constraint: u32, values: Row) {
@@ -238,7 +262,7 @@ impl Doubt {
             Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
             Some(_) => {
                 let link = context.catalog.link(self.table, self.constraint)?;
-                find_parents(link, values, !self.of_parent, transaction).await?
+                find_parents(&context.catalog, link, values, !self.of_parent, transaction).await?
             }
             None => Vec::new(),
         };
@@ -312,8 +336,19 @@ pub(super) fn first_parts(index: &Index, columns: &[usize], values: &[Value]) ->
 }
 
 /// The keys of the entries that parents with these values have in the referenced index.
-pub(super) fn parent_entries(link: Link<'_>, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
-    keys_in(link, link.index, values)
+pub(super) fn parent_entries(
+    catalog: &Catalog,
+    link: Link<'_>,
+    values: &[Row],
+) -> Result<Vec<(Placement, Bytes)>, Error> {
+    if !link.parent.is_partitioned() {
+        return keys_in(link, link.index, values);
+    }
+    let mut entries = Vec::new();
+    for keys in by_leaf(catalog, link, values.to_vec())?.0 {
+        entries.extend(parent_entries(catalog, keys.link()?, &keys.values)?);
+    }
+    Ok(entries)
 }
 
 fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placement, Bytes)>, Error> {
@@ -323,15 +358,37 @@ fn keys_in(link: Link<'_>, index: &Index, values: &[Row]) -> Result<Vec<(Placeme
 
 /// The keys that no parent has, each once. Nothing is locked.
 pub(super) async fn without_parent(
+    catalog: &Catalog,
     link: Link<'_>,
     all: Vec<Row>,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
-    find_parents(link, all, false, transaction).await
+    find_parents(catalog, link, all, false, transaction).await
 }
 
 /// As [`without_parent`]. If it `holds` the parents, it waits for those who are removing them.
 async fn find_parents(
+    catalog: &Catalog,
+    link: Link<'_>,
+    all: Vec<Row>,
+    holds: bool,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Row>, Error> {
+    if !link.parent.is_partitioned() {
+        return find_stored_parents(link, all, holds, transaction).await;
+    }
+    // The bounds at every level decide where a parent is looked for.
+    let levels = catalog.descendants_of(link.parent).into_iter().filter(|table| table.is_partitioned());
+    levels.map(|table| &**table).chain([link.parent]).for_each(|table| transaction.uses_table(table));
+    let (leaves, mut missing) = by_leaf(catalog, link, all)?;
+    for mut keys in leaves {
+        let values = std::mem::take(&mut keys.values);
+        missing.extend(Box::pin(find_stored_parents(keys.link()?, values, holds, transaction)).await?);
+    }
+    Ok(missing)
+}
+
+async fn find_stored_parents(
     link: Link<'_>,
     mut all: Vec<Row>,
     holds: bool,
@@ -342,7 +399,7 @@ async fn find_parents(
     all.retain(|values| seen.insert(values.clone()));
     let (mut missing, of_rows) = (Vec::new(), link.parent.row_index().filter(|_| link.index.role == Role::Anchor));
     for chunk in all.chunks(KEYS_AT_ONCE) {
-        let keys = parent_entries(link, chunk)?;
+        let keys = keys_in(link, link.index, chunk)?;
         let found = match of_rows.as_ref().filter(|_| holds) {
             Some(of_rows) => transaction.hold_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
             None => transaction.get(&keys, ReadMode::Snapshot).await?,

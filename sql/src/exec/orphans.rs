@@ -11,6 +11,7 @@ use super::StatementContext;
 use super::integrity::{whole_rows, without_parent};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::source::{Found, KEYS_AT_ONCE, TableRows, fetch};
+use crate::catalog::Catalog;
 use crate::catalog::definition::column_list;
 use crate::catalog::{Link, show_values};
 use crate::error::{Error, SqlState};
@@ -51,7 +52,7 @@ pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec
             let link = catalog.link(table, key.id)?;
             let mut rows = TableRows::new(whole_rows(link.child, context)?);
             while let Some(page) = rows.next(&mut *listing).await? {
-                let orphans = among(link, page, &mut *listing).await?;
+                let orphans = among(&catalog, link, page, &mut *listing).await?;
                 found_any |= !orphans.is_empty();
                 for some in orphans.chunks(KEYS_AT_ONCE) {
                     note(link, some, &mut reports);
@@ -72,9 +73,15 @@ fn referring(link: Link<'_>, found: &Found) -> Row {
     link.child.pick(&link.key.columns, &found.row)
 }
 
-async fn among(link: Link<'_>, mut rows: Vec<Found>, transaction: &mut dyn Transaction) -> Result<Vec<Found>, Error> {
+async fn among(
+    catalog: &Catalog,
+    link: Link<'_>,
+    mut rows: Vec<Found>,
+    transaction: &mut dyn Transaction,
+) -> Result<Vec<Found>, Error> {
     let values = rows.iter().map(|found| referring(link, found)).filter(|values| !values.iter().any(Value::is_null));
-    let missing: HashSet<Row> = without_parent(link, values.collect(), transaction).await?.into_iter().collect();
+    let missing: HashSet<Row> =
+        without_parent(catalog, link, values.collect(), transaction).await?.into_iter().collect();
     rows.retain(|found| missing.contains(&referring(link, found)));
     Ok(rows)
 }
@@ -112,7 +119,7 @@ async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &Statement
         let access = whole_rows(link.child, context)?;
         let rows = fetch(&access, keys, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Storage);
-        for orphan in among(link, rows, &mut *transaction).await? {
+        for orphan in among(&context.catalog, link, rows, &mut *transaction).await? {
             writer.change(Some(&orphan), None, context, &mut *transaction).await?;
         }
         match with_actions {

@@ -390,6 +390,7 @@ impl ChildChanges<'_> {
             return Ok(());
         }
         self.writer.change(Some(old), None, context, transaction).await?;
+        self.writer.note_move(&old.row, &new, context)?;
         let (_, rows) = self.moved.entry(ancestor.id).or_insert_with(|| (ancestor.clone(), Vec::new()));
         rows.push((old.row.clone(), new));
         Ok(())

@@ -121,6 +121,11 @@ pub(super) struct RowWriter {
 }
 
 impl RowWriter {
+    /// Follows the deletion of a row that moves to another partition, where it is `new`.
+    pub(super) fn note_move(&mut self, old: &[Value], new: &[Value], context: &StatementContext) -> Result<(), Error> {
+        self.obligations.note_move(&context.catalog, &self.target.table, old, new)
+    }
+
     pub(super) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
         // A hidden row id is new by its making.
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);

@@ -4,10 +4,13 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use super::PartitionKey;
 use super::{Catalog, Index, Role, Table, oids};
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
+use crate::parse::ddl::Indexed;
 use crate::parse::ddl::{Action, Timing};
+use crate::value::Value;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
@@ -153,6 +156,19 @@ impl Table {
         related.chain([self.id]).collect()
     }
 
+    /// The stored unique index on exactly the columns with these ids, if a foreign key can rely on one.
+    pub fn index_to_reference(&self, columns: &[usize]) -> Option<&Index> {
+        let fits = |index: &&Index| {
+            index.unique
+                && index.timing == Timing::NotDeferrable
+                && index.predicate.is_none()
+                && !index.building
+                && index.keys.len() == columns.len()
+                && columns.iter().all(|id| index.part_of(*id).is_some())
+        };
+        self.indexes.iter().find(fits)
+    }
+
     pub fn constraints(&self) -> impl Iterator<Item = Constraint<'_>> {
         let keys = self.visible_indexes().filter(|index| index.is_constraint()).map(Constraint::Key);
         let triggers = self.triggers.iter().filter(|trigger| trigger.constraint.is_some()).map(Constraint::Trigger);
@@ -195,6 +211,27 @@ impl Catalog {
         find().ok_or_else(|| {
             Error::corrupted(format!("the catalog entry of foreign key {foreign_key} of table {child} is incomplete"))
         })
+    }
+
+    /// For a foreign key that references a partitioned table: the leaf in which a parent with `values` belongs.
+    pub fn referenced_leaf<'c>(&'c self, link: Link<'c>, values: &[Value]) -> Result<Option<&'c Table>, Error> {
+        let mut table = link.parent;
+        while let Some(partitioning) = &table.partitioning {
+            // A unique key contains all columns of the partition keys.
+            let part = |key: &PartitionKey| {
+                let Indexed::Column(id) = key.source else { return None };
+                let name = &table.column_by_id(id).name;
+                let at = link.key.referenced.iter().position(|id| link.parent.column_by_id(*id).name == *name)?;
+                Some(values[at].clone())
+            };
+            let key: Option<Vec<Value>> = partitioning.keys.iter().map(part).collect();
+            let key = key.ok_or_else(|| Error::corrupted("a referenced key lacks a column of the partition key"))?;
+            match partitioning.find(&key)?.and_then(|at| self.table_by_id(partitioning.partitions[at].table)) {
+                Some(partition) => table = partition,
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(table))
     }
 
     /// The foreign keys that refer to a table.

@@ -191,6 +191,11 @@ impl Table {
         self.parent.as_ref()?.inherited.iter().find(|(_, known)| *known == source).map(|(own, _)| *own)
     }
 
+    /// The ids here of some columns of another table of the same partition tree.
+    pub fn column_ids_of(&self, other: &Table, ids: &[usize]) -> Result<Vec<usize>, Error> {
+        ids.iter().map(|id| Ok(self.columns[self.find_column(&other.column_by_id(*id).name)?].id)).collect()
+    }
+
     /// The position here of each column of another table of the same partition tree.
     pub fn positions_of(&self, other: &Table) -> Result<Vec<usize>, Error> {
         other.columns.iter().map(|column| self.find_column(&column.name)).collect()

@@ -223,12 +223,17 @@ impl Editor<'_> {
         if let Some(anchor) = anchor {
             self.add_index(self.table(parent.id), anchor).await?;
         }
+        Box::pin(self.pass_references_down(parent.id)).await?;
         self.check_foreign_key(child.id, id).await
     }
 
     /// The id of the index whose entries stand for the values of these columns. The key of the rows needs an anchor
     /// when it is first referred to, which the caller must add.
-    async fn referenced_index(&mut self, parent: &Table, columns: &[usize]) -> Result<(u32, Option<Index>), Error> {
+    pub(super) async fn referenced_index(
+        &mut self,
+        parent: &Table,
+        columns: &[usize],
+    ) -> Result<(u32, Option<Index>), Error> {
         let fits = |index: &Index| {
             let same = index.keys.len() == columns.len()
                 && index.keys.iter().all(|part| part.column().is_some_and(|id| columns.contains(&id)));
@@ -283,7 +288,7 @@ impl Editor<'_> {
     }
 
     /// Whether the rows keep a constraint that is said to be valid.
-    async fn check_rows(&mut self, table: &Table, constraint: &Constraint<'_>) -> Result<(), Error> {
+    pub(super) async fn check_rows(&mut self, table: &Table, constraint: &Constraint<'_>) -> Result<(), Error> {
         if !constraint.is_valid() || self.created == Some(table.id) {
             return Ok(());
         }
@@ -292,6 +297,9 @@ impl Editor<'_> {
             // DDL locks come first: their holder needs the lock on the parent's row for its commit.
             self.publish().await?;
             self.transaction.hold_writers(&parent).await?;
+            for partition in self.catalog().descendants_of(&parent) {
+                self.transaction.hold_writers(partition).await?;
+            }
         }
         let rows = self.held_rows(table).await?;
         Box::pin(refuse_violations(table, constraint, rows, &self.context, self.transaction)).await
@@ -356,7 +364,7 @@ async fn refuse_violations(
             let values = table.pick(&link.key.columns, &found.row);
             referring.extend(needs_parent(table, link.key, &values)?.then_some(values));
         }
-        if let Some(values) = without_parent(link, referring, transaction).await?.first() {
+        if let Some(values) = without_parent(&context.catalog, link, referring, transaction).await?.first() {
             return Err(orphan(link, values));
         }
     }

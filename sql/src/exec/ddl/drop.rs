@@ -232,7 +232,7 @@ impl Editor<'_> {
         }
     }
 
-    fn drop_foreign_key(&mut self, child: u32, id: u32) -> Result<(), Error> {
+    pub(super) fn drop_foreign_key(&mut self, child: u32, id: u32) -> Result<(), Error> {
         let parent = self.context.catalog.link(child, id)?.parent.id;
         self.edit(parent, |parent| parent.references.retain(|reference| reference.foreign_key != id))?;
         self.edit(child, |child| child.foreign_keys.retain(|key| key.id != id))

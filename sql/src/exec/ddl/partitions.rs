@@ -7,6 +7,7 @@
 mod bounds;
 mod columns;
 mod inheritance;
+mod references;
 
 use std::sync::Arc;
 
@@ -82,7 +83,14 @@ impl Editor<'_> {
             PartitionAction::Detach(partition) => {
                 let (parent, child) = (self.table(self.find_table(name)?), self.table(self.find_table(partition)?));
                 partitioning_of(&parent)?;
-                self.detach(&parent, child)
+                let references = self.references_through(&parent);
+                let detached = child.id;
+                self.detach(&parent, child)?;
+
+                if !references.is_empty() {
+                    self.pass_references_down(detached).await?;
+                }
+                self.check_references(&references).await
             }
         }
     }

@@ -13,6 +13,7 @@ use crate::parse::ddl::{
     Rule, SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
+use quorate_levels::Feature;
 
 /// Keys come before what may refer to them.
 fn turn(constraint: &ConstraintDefinition) -> u8 {
@@ -108,8 +109,10 @@ impl Editor<'_> {
             if let Rule::ForeignKey(key) = &constraint.rule {
                 let referenced = self.table(self.find_table(&key.parent)?);
                 if referenced.is_partitioned() {
-                    let feature = format!("a foreign key that references partitioned table \"{}\"", referenced.name);
-                    return Err(Error::unsupported(feature, "Reference a single partition, or check it in a trigger."));
+                    self.require_level(
+                        Feature::PartitionedReferences.level(),
+                        "a foreign key that references a partitioned table",
+                    )?;
                 }
                 self.check_lifetimes(&self.table(table), &referenced)?;
             }

@@ -170,6 +170,7 @@ impl Changes<'_> {
     ) -> Result<(), Error> {
         let (run, has_effects) = (self.run, self.has_effects);
         self.writer().generate(&mut new, &run.context)?;
+        let in_old_order = new.clone();
         let new = self.in_named_order(new, 1);
         let destination = self.partition_writer()?.route(&new, run)?;
         if !self.before_row(Some(&old), None, transaction).await? {
@@ -179,6 +180,7 @@ impl Changes<'_> {
         let partitions = self.partition_writer()?;
         partitions.current.writer.lock_for_move(&old, &run.context, transaction).await?;
         partitions.current.writer.change(Some(&old), None, &run.context, transaction).await?;
+        partitions.current.writer.note_move(&old.row, &in_old_order, &run.context)?;
         if has_effects {
             partitions.current.writer.write_held(transaction).await?;
         }

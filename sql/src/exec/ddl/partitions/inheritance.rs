@@ -84,17 +84,12 @@ impl Inheritable {
     }
 }
 
-/// The ids in `child` of some columns of `parent`.
-fn column_ids(parent: &Table, child: &Table, ids: &[usize]) -> Result<Vec<usize>, Error> {
-    ids.iter().map(|id| Ok(child.columns[child.find_column(&parent.column_by_id(*id).name)?].id)).collect()
-}
-
 /// An index of `parent` over the columns of `child`.
 fn index_for(parent: &Table, child: &Table, index: &Index) -> Result<Index, Error> {
-    let mut copy = Index { include: column_ids(parent, child, &index.include)?, statistics: None, ..index.clone() };
+    let mut copy = Index { include: child.column_ids_of(parent, &index.include)?, statistics: None, ..index.clone() };
     for key in &mut copy.keys {
         if let Indexed::Column(id) = &mut key.indexed {
-            *id = column_ids(parent, child, &[*id])?[0];
+            *id = child.column_ids_of(parent, &[*id])?[0];
         }
     }
     Ok(copy)
@@ -102,7 +97,7 @@ fn index_for(parent: &Table, child: &Table, index: &Index) -> Result<Index, Erro
 
 fn foreign_key_for(parent: &Table, child: &Table, key: &ForeignKey) -> Result<ForeignKey, Error> {
     let (columns, set_on_delete) =
-        (column_ids(parent, child, &key.columns)?, column_ids(parent, child, &key.set_on_delete)?);
+        (child.column_ids_of(parent, &key.columns)?, child.column_ids_of(parent, &key.set_on_delete)?);
     Ok(ForeignKey { columns, set_on_delete, ..key.clone() })
 }
 
@@ -167,6 +162,7 @@ impl Editor<'_> {
         for old in changed.iter().filter_map(|id| before.table_by_id(*id)) {
             let catalog = self.catalog();
             if let (None, Some(parent)) = (catalog.table_by_id(old.id), catalog.parent_of(old)) {
+                self.drop_references_to(parent.id, old, ddl)?;
                 self.remove_partition(parent.id, old.id)?;
             }
         }
@@ -185,6 +181,16 @@ impl Editor<'_> {
             if let Some(parent) = catalog.parent_of(table) {
                 self.check_inherited(before, &self.table(parent.id), &self.table(table.id))?;
             }
+        }
+        let catalog = self.catalog();
+        let changed = BTreeSet::from_iter(catalog.changed_since(before));
+        let is_referenced = |table: &Table| table.is_partitioned() && !table.references.is_empty();
+        for table in changed
+            .iter()
+            .filter_map(|id| catalog.table_by_id(*id))
+            .filter(|it| is_referenced(it) || before.table_by_id(it.id).is_some_and(|old| is_referenced(old)))
+        {
+            Box::pin(self.pass_references_down(table.id)).await?;
         }
         Ok(())
     }
@@ -452,7 +458,7 @@ impl Editor<'_> {
         }
         child.triggers.push(Trigger {
             id: own,
-            columns: column_ids(parent, &child, &trigger.columns)?,
+            columns: child.column_ids_of(parent, &trigger.columns)?,
             ..trigger.clone()
         });
         child.triggers.sort_by(|a, b| a.name.cmp(&b.name));
@@ -460,7 +466,7 @@ impl Editor<'_> {
         for (_, used) in parent.uses.iter().filter(|(part, _)| *part == Part::Trigger(trigger.id)) {
             uses.push(match used.part {
                 Part::Column(column) if used.object == parent.id => {
-                    Address { object: id, part: Part::Column(column_ids(parent, &child, &[column])?[0]) }
+                    Address { object: id, part: Part::Column(child.column_ids_of(parent, &[column])?[0]) }
                 }
                 _ => *used,
             });
