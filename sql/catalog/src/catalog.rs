@@ -63,7 +63,9 @@ pub use pinned::{PinnedColumn, PinnedLiteral, PinnedName, PinnedNames};
 pub use policy::{Policy, PolicyCondition};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
 pub use roles::{denied, no_role};
-pub use routine::{Estimate, Routine, RoutineParameter, SignatureType};
+pub use routine::{
+    AggregateDefinition, Composition, Estimate, Routine, RoutineParameter, SignatureType, SupportingFunction,
+};
 pub use schema::{SYSTEM_SCHEMAS, Schema, SchemaName, no_schema, system_schema};
 pub use search_path::SearchPath;
 pub use sequence::Sequence;

@@ -89,7 +89,7 @@ pub use operator_list::{ListedOperator, listed_operators};
 pub use operators::{operator_oid, require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};
 pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constructor};
-pub use reg::{SUPPORT_TYPES, SupportFunction, io_function, support_function, support_functions};
+pub use reg::{SUPPORT_TYPES, SupportFunction, io_function, regproc, support_function, support_functions};
 pub use regexp::{is_postgres_regex, regex_is_unchanged, rust_regex};
 pub use registry::{
     Argument, Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,

@@ -7,6 +7,7 @@
 //!
 //! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
 
+mod aggregate_and_operator;
 mod alter;
 mod as_of;
 mod check;

@@ -7,6 +7,7 @@ pub mod conditions;
 pub mod cte;
 pub mod domains;
 pub mod expression;
+pub mod fold;
 pub mod init_plan;
 pub mod inverted;
 pub mod partitions;

@@ -183,6 +183,14 @@ pub(super) fn call<'a>(
                 }
                 Ok(checked)
             }
+            Callee::Aggregate(fold) => {
+                let mut folding = fold.begin(&run.scope(), &arguments[0])?;
+                let (frame, reader) = (Frame::new(run), &mut Reader::Direct(transaction));
+                while let Some(input) = folding.next_input()? {
+                    folding.state = value(&fold.step, &input, &frame, reader).await?;
+                }
+                value(&fold.finish, &[folding.state], &frame, reader).await
+            }
             Callee::Subquery { slots, .. } => {
                 for slot in slots {
                     if let (Slot::Lazy(cell), Prerequisite::Calling(calling)) =

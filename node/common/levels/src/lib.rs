@@ -105,6 +105,8 @@ features! {
     WithheldPrivileges = 4,
     /// Members of PostgreSQL's predefined roles.
     PredefinedRoles = 4,
+    /// User-defined aggregates and operators.
+    AggregatesAndOperators = 4,
     /// Foreign keys that reference a partitioned table.
     PartitionedReferences = 4,
     /// Tables that inherit from others, and NO INHERIT checks.

@@ -183,6 +183,9 @@ impl Description {
             Ok(Description::Extension(extension)) => {
                 return Extension::available(&extension.name).map_or(to_decode, |it| it.feature_level);
             }
+            Ok(Description::Routine(routine)) if routine.composition.is_some() => {
+                return Feature::AggregatesAndOperators.level();
+            }
             _ => return to_decode,
         };
         let has_exclusion = table.indexes.iter().any(|index| index.role == Role::Exclusion);

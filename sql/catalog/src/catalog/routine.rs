@@ -1,4 +1,4 @@
-//! User-defined functions and procedures, and their lookup by name and signature.
+//! User-defined functions, procedures, aggregates and operators, and their lookup by name and signature.
 //!
 //! A signature refers to the database's own types by OID, so it follows every change of a type or a table.
 
@@ -16,7 +16,7 @@ use crate::parse::ddl::{
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::types::Type;
 
-/// A function or a procedure.
+/// A function, a procedure, an aggregate or an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routine {
     pub id: u32,
@@ -46,6 +46,37 @@ pub struct Routine {
     pub settings: Vec<(String, String)>,
     /// The objects and parts that its defaults and an SQL-standard body use.
     pub uses: Vec<Address>,
+    /// The functions that an aggregate or an operator is made of. Its body is empty then.
+    pub composition: Option<Composition>,
+}
+
+/// The definition of an aggregate or an operator. Stored in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Composition {
+    Aggregate(AggregateDefinition),
+    Operator(SupportingFunction),
+}
+
+/// Stored in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AggregateDefinition {
+    /// From the state and a row's arguments to the next state.
+    pub transition: SupportingFunction,
+    pub state: SignatureType,
+    /// The first state as text; NULL if `None`.
+    pub initial: Option<String>,
+    /// From the last state to the result.
+    pub finalizer: Option<SupportingFunction>,
+    /// Whether the finalizer also takes a NULL for each argument.
+    pub has_extra_arguments: bool,
+}
+
+/// A function that an aggregate or an operator calls. Stored in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SupportingFunction {
+    pub oid: u32,
+    /// Its name, if it is built in.
+    pub built_in: Option<String>,
 }
 
 /// COST or ROWS. It is never NaN.
@@ -135,6 +166,11 @@ impl Routine {
         self.inputs().map(|parameter| parameter.ty.oid()).collect()
     }
 
+    /// Its definition, if it is an aggregate.
+    pub fn aggregate(&self) -> Option<&AggregateDefinition> {
+        if let Some(Composition::Aggregate(definition)) = &self.composition { Some(definition) } else { None }
+    }
+
     /// Whether only triggers can call it.
     pub fn returns_trigger(&self) -> bool {
         self.result == SignatureType::Pseudo(PseudoType::Trigger)
@@ -142,7 +178,7 @@ impl Routine {
 
     /// Its kind in messages about privileges.
     pub fn object_kind(&self) -> ObjectKind {
-        if self.kind == RoutineKind::Function { ObjectKind::Function } else { ObjectKind::Procedure }
+        if self.kind == RoutineKind::Procedure { ObjectKind::Procedure } else { ObjectKind::Function }
     }
 }
 

@@ -8,6 +8,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{Procedure, procedure_by_oid};
 use crate::keywords::Class;
+use crate::parse::ddl::RoutineKind;
 use crate::parse::stored;
 use crate::types::Type;
 use crate::value::{Array, Value};
@@ -126,7 +127,14 @@ pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
             ("pg_class", catalog.relation_address(oid)),
             ("pg_namespace", catalog.schema_by_oid(oid).map(|schema| Address::whole(schema.id))),
             ("pg_type", catalog.type_definition(oid).map(|_| Address::whole(oid))),
-            ("pg_proc", catalog.routine(oid).map(|_| Address::whole(oid))),
+            (
+                if catalog.routine(oid).is_some_and(|it| it.kind == RoutineKind::Operator) {
+                    "pg_operator"
+                } else {
+                    "pg_proc"
+                },
+                catalog.routine(oid).map(|_| Address::whole(oid)),
+            ),
             (
                 "pg_trigger",
                 catalog.trigger(oid).map(|(table, _)| Address { object: table.id, part: Part::Trigger(oid) }),

@@ -182,6 +182,9 @@ pub(super) fn name_of(context: Context<'_>, kind: Extended, oid: u32) -> Result<
         (Extended::Regrole, _) => context.rights()?.name_of(oid).map(quote_ident),
         (Extended::Regdictionary, _) if oid == super::unaccent::DICTIONARY => super::unaccent::dictionary_name(context),
         (Extended::Regdictionary, _) => super::dictionaries().find(|it| it.0 == oid).map(|(_, name, _)| name),
+        (Extended::Regoperator, _) if routine.is_some() => {
+            routine.map(|it| super::routine_signature(context, it)).transpose()?
+        }
         (Extended::Regoperator, _) => {
             listed_operators().iter().find(|it| it.oid() == oid).map(|it| operator_signature(context, it))
         }
@@ -316,4 +319,13 @@ fn vector_types(_: Context<'_>, arguments: &[Value]) -> Result<Value, Error> {
 fn expand_array(_: Context<'_>, function: &FunctionSig, arguments: &[Value]) -> Result<Value, Error> {
     let elements = arguments[0].as_array()?.values().iter();
     Ok(function.rows(elements.zip(1..).map(|(element, position)| vec![element.clone(), Value::Int32(position)])))
+}
+
+/// The `regproc` of the function with this OID, or of none for 0.
+///
+/// # Errors
+/// As [`EvalContext::search_path`].
+pub fn regproc(context: &dyn EvalContext, oid: u32) -> Result<Value, Error> {
+    let name = name_of(context, Extended::Regproc, oid)?.filter(|_| oid != 0).unwrap_or_default();
+    Ok(Value::of(NamedOid { kind: Extended::Regproc, oid, name }))
 }

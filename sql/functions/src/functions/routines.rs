@@ -38,6 +38,11 @@ fn is_visible(context: Context<'_>, routine: &Routine) -> Result<bool> {
 }
 
 fn visible_name(context: Context<'_>, routine: &Routine) -> Result<String> {
+    if routine.kind == RoutineKind::Operator {
+        let schema =
+            if is_visible(context, routine)? { String::new() } else { quote_ident(&routine.schema.name) + "." };
+        return Ok(schema + &routine.name);
+    }
     Ok(if is_visible(context, routine)? {
         quote_ident(&routine.name)
     } else {
@@ -174,6 +179,10 @@ fn options(routine: &Routine) -> String {
 /// `pg_get_functiondef(oid)`
 pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
     let Some(routine) = routine(context, &a[0]) else { return Ok(Value::Null) };
+    if routine.composition.is_some() {
+        let message = format!("\"{}\" is an aggregate function", routine.name);
+        return Err(Error::new(crate::error::SqlState::WRONG_OBJECT_TYPE, message));
+    }
     let body = match &routine.body {
         RoutineBody::Text(text) => {
             let mut tag = format!("${}", routine.kind.word());

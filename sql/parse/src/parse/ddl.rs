@@ -15,8 +15,9 @@ pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
 pub use routine::{
-    CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType, RoutineAction, RoutineBody,
-    RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility, SettingClause, WrittenType,
+    CreateAggregate, CreateOperator, CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType,
+    RoutineAction, RoutineBody, RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility,
+    SettingClause, WrittenType,
 };
 pub use schema::SchemaElement;
 use serde::{Deserialize, Serialize};

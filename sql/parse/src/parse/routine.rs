@@ -67,12 +67,14 @@ fn language(name: &str) -> Result<Language, Error> {
 
 impl Reader<'_> {
     pub(super) fn sees_routine(&self) -> bool {
-        ["FUNCTION", "PROCEDURE", "ROUTINE"].iter().any(|word| self.sees(word))
+        ["FUNCTION", "PROCEDURE", "ROUTINE", "AGGREGATE", "OPERATOR"].iter().any(|word| self.sees(word))
     }
 
-    /// Consumes FUNCTION, PROCEDURE or ROUTINE.
+    /// Consumes the word for a kind of routine, or ROUTINE.
     pub(super) fn routine_kind(&mut self) -> Option<RoutineKind> {
-        let kind = [RoutineKind::Function, RoutineKind::Procedure].into_iter().find(|kind| self.sees(kind.word()));
+        let kind = [RoutineKind::Function, RoutineKind::Procedure, RoutineKind::Aggregate, RoutineKind::Operator]
+            .into_iter()
+            .find(|kind| self.sees(kind.word()));
         self.parser.next_token();
         kind
     }
@@ -83,24 +85,40 @@ impl Reader<'_> {
             return self.unexpected();
         }
         let kind = self.routine_kind();
+        if kind == Some(RoutineKind::Operator) && (self.sees("CLASS") || self.sees("FAMILY")) {
+            return Err(Error::unsupported("a user-defined operator class or family", "").into());
+        }
         let (tags, statement) = match (first, kind) {
+            ("CREATE", Some(RoutineKind::Aggregate)) => {
+                return Ok((
+                    "CREATE AGGREGATE",
+                    Change::Routine(RoutineStatement::CreateAggregate(self.create_aggregate(or_replace)?.into())),
+                ));
+            }
+            ("CREATE", Some(RoutineKind::Operator)) if or_replace => return self.unexpected(),
+            ("CREATE", Some(RoutineKind::Operator)) => {
+                return Ok((
+                    "CREATE OPERATOR",
+                    Change::Routine(RoutineStatement::CreateOperator(self.create_operator()?.into())),
+                ));
+            }
             ("CREATE", Some(kind)) => (
                 &["CREATE FUNCTION", "CREATE PROCEDURE"][..],
                 RoutineStatement::Create(Box::new(self.create_routine(kind, or_replace)?)),
             ),
             ("ALTER", _) => (
-                &["ALTER FUNCTION", "ALTER PROCEDURE", "ALTER ROUTINE"][..],
+                &["ALTER FUNCTION", "ALTER PROCEDURE", "ALTER AGGREGATE", "ALTER OPERATOR", "ALTER ROUTINE"][..],
                 RoutineStatement::Alter(self.routine_name(kind)?, self.routine_action()?),
             ),
             _ => {
                 let (if_exists, names) = (self.words(&["IF", "EXISTS"]), self.list(|it| it.routine_name(kind))?);
                 (
-                    &["DROP FUNCTION", "DROP PROCEDURE", "DROP ROUTINE"][..],
+                    &["DROP FUNCTION", "DROP PROCEDURE", "DROP AGGREGATE", "DROP OPERATOR", "DROP ROUTINE"][..],
                     RoutineStatement::Drop { names, if_exists, cascade: self.cascade() },
                 )
             }
         };
-        Ok((tags[kind.map_or(2, |kind| kind as usize)], Change::Routine(statement)))
+        Ok((tags[kind.map_or(4, |kind| kind as usize)], Change::Routine(statement)))
     }
 
     /// `[schema.]name`. Unlike a table, a routine may be named `left` or `like`.
@@ -116,7 +134,13 @@ impl Reader<'_> {
     }
 
     pub(super) fn routine_name(&mut self, kind: Option<RoutineKind>) -> Result<RoutineName, Stop> {
+        if kind == Some(RoutineKind::Operator) {
+            return self.operator_name();
+        }
         let name = self.function_name()?;
+        if kind == Some(RoutineKind::Aggregate) {
+            return Ok(RoutineName { name, kind, parameters: Some(self.aggregate_parameters()?) });
+        }
         let parameters = self.sees_parenthesis().then(|| self.optional_list(Self::parameter)).transpose()?;
         Ok(RoutineName { name, kind, parameters })
     }
@@ -152,14 +176,14 @@ impl Reader<'_> {
         }
     }
 
-    fn parameter(&mut self) -> Result<ParameterDefinition, Stop> {
+    pub(super) fn parameter(&mut self) -> Result<ParameterDefinition, Stop> {
         let mode = self.parameter_mode();
         let name = self.sees_parameter_name().then(|| self.identifier()).transpose()?;
         let mode = mode.or_else(|| self.parameter_mode());
         Ok(ParameterDefinition { name, mode, ty: self.written_type()?, default: None })
     }
 
-    fn written_type(&mut self) -> Result<WrittenType, Stop> {
+    pub(super) fn written_type(&mut self) -> Result<WrittenType, Stop> {
         let start = self.parser.index();
         if let Ok(mut name) = self.parser.parse_object_name(false)
             && name.0.len() > 1
@@ -308,12 +332,7 @@ impl Reader<'_> {
             }
             set_once(&mut options.is_security_definer, is_definer)
         } else if self.word("PARALLEL") {
-            let parallel = match &self.identifier()?[..] {
-                "safe" => Parallel::Safe,
-                "restricted" => Parallel::Restricted,
-                "unsafe" => Parallel::Unsafe,
-                _ => return Err(Error::syntax("parameter \"parallel\" must be SAFE, RESTRICTED, or UNSAFE").into()),
-            };
+            let parallel = self.parallel()?;
             set_once(&mut options.parallel, parallel)
         } else if self.word("COST") {
             set_once(&mut options.cost, self.positive("COST")?)
@@ -335,6 +354,15 @@ impl Reader<'_> {
         } else {
             Ok(false)
         }
+    }
+
+    pub(super) fn parallel(&mut self) -> Result<Parallel, Stop> {
+        Ok(match &self.identifier()?[..] {
+            "safe" => Parallel::Safe,
+            "restricted" => Parallel::Restricted,
+            "unsafe" => Parallel::Unsafe,
+            _ => return Err(Error::syntax("parameter \"parallel\" must be SAFE, RESTRICTED, or UNSAFE").into()),
+        })
     }
 
     fn positive(&mut self, option: &str) -> Result<f32, Stop> {

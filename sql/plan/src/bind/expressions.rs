@@ -14,6 +14,7 @@ pub(crate) mod routine_lookup;
 pub(crate) mod text_results;
 
 mod aggregates;
+mod composed_routines;
 mod sequences;
 mod system_columns;
 mod tableoid;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::domains::DomainCheck;
 use super::expression::{Expr, Scope};
+use super::fold::Fold;
 use super::query::{BoundQuery, BoundSource, Grouping};
 use super::relational::Node;
 use super::statement::Returning;
@@ -26,6 +27,8 @@ pub enum Callee {
     Routine(RoutineCall),
     /// Returns its argument if that satisfies domain constraints which call routines.
     Domain(DomainCheck),
+    /// A user-defined aggregate. Its argument is the array of a group's argument rows.
+    Aggregate(Box<Fold>),
     /// An uncorrelated subquery that calls routines or has side effects. It runs when its value is first needed.
     Subquery {
         /// The lazy slots to fill, in order. The last has the value. Empty where it stands for the calls in a
@@ -65,6 +68,12 @@ impl Callee {
                 RoutineVolatility::Volatile => Volatility::Volatile,
             },
             Callee::Domain(check) => check.volatility(),
+            Callee::Aggregate(fold)
+                if [&fold.step, &fold.finish].iter().any(|it| it.is_volatile() || it.has_effects()) =>
+            {
+                Volatility::Volatile
+            }
+            Callee::Aggregate(_) => Volatility::Stable,
             Callee::Subquery { .. } => Volatility::Stable,
         }
     }
@@ -88,6 +97,7 @@ impl Callee {
                 let value = arguments.swap_remove(0);
                 check.validate(scope.context, &value).map(|()| value)
             }
+            Callee::Aggregate(fold) => fold.eval(scope, &arguments[0]),
             Callee::Subquery { .. } => Err(Error::unsupported(
                 "a subquery that calls a user-defined function in this clause",
                 "Compute the value in a subquery in FROM.",

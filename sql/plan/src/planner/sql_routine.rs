@@ -188,7 +188,7 @@ pub fn result_type(
     }
     // The caller of a function checks the domains of its result.
     let (rule, field_domains) = match routine.kind {
-        RoutineKind::Function => (ResultRule::Function, Vec::new()),
+        RoutineKind::Function | RoutineKind::Aggregate | RoutineKind::Operator => (ResultRule::Function, Vec::new()),
         RoutineKind::Procedure => {
             (ResultRule::Procedure, routine.outputs().map(|output| output.ty.resolved(catalog)?.1).collect())
         }

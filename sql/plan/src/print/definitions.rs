@@ -136,6 +136,23 @@ impl Printer<'_> {
         self.binder.expression(expr).ok()
     }
 
+    /// `None` unless the operator is user-defined.
+    fn defined_operator(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Option<Piece> {
+        if !self.binder.catalog.has_routines() {
+            return None;
+        }
+        let operands = [self.bind(left)?, self.bind(right)?];
+        let call = self.binder.find_operator(op, operands.each_ref()).ok()??.call;
+        let (left, right) =
+            (self.converted(left, &call.argument_types[0])?, self.converted(right, &call.argument_types[1])?);
+        let (routine, path) = (&call.routine, self.binder.context.search_path().ok()?);
+        let symbol = match self.binder.catalog.routine_is_visible(&path, routine) {
+            true => routine.name.clone(),
+            false => format!("OPERATOR({}.{})", crate::keywords::quote_ident(&routine.schema.name), routine.name),
+        };
+        Some((format!("{} {symbol} {}", self.within(left, Rank::Atom), self.within(right, Rank::Atom)), Rank::Operator))
+    }
+
     /// As an operand of what needs at least this rank.
     pub(crate) fn within(&self, (text, rank): Piece, least: Rank) -> String {
         if rank == Rank::Atom || (self.pretty && rank >= least) { text } else { format!("({text})") }
@@ -285,7 +302,10 @@ impl Printer<'_> {
                 };
                 (format!("{first} {op} {}", self.condition(right, rank)?), rank)
             }
-            (E::BinaryOp { left, op, right }, _) => self.binary(left, binary_operator(op).ok()?, right)?,
+            (E::BinaryOp { left, op, right }, _) => match self.defined_operator(left, op, right) {
+                Some(piece) => piece,
+                None => self.binary(left, binary_operator(op).ok()?, right)?,
+            },
             (
                 E::Like { negated, expr: text, pattern, .. } | E::ILike { negated, expr: text, pattern, .. },
                 Expr::Binary(_),

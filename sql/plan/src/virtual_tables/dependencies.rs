@@ -9,6 +9,7 @@ use super::types::TYPE;
 use super::user_types::EXTENSION;
 use super::{Definition, Sources, system_table};
 use crate::catalog::{Address, Catalog, CatalogType, Dependency, DependencyKind, Object, Part, TypeKind, oids};
+use crate::parse::ddl::RoutineKind;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&DEPEND, &SHARED_DEPEND, &DESCRIPTION];
@@ -27,6 +28,7 @@ fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
         (_, Some(Object::Schema(schema))) => (&NAMESPACE, schema.oid(), 0),
         (_, Some(Object::Extension(_))) => (&EXTENSION, object, 0),
         (Part::Whole | Part::Default(_), Some(Object::Type(_))) => (&TYPE, object, 0),
+        (_, Some(Object::Routine(it))) if it.kind == RoutineKind::Operator => (&super::operators::OPERATOR, object, 0),
         (_, Some(Object::Routine(_))) => (&super::procedures::PROCEDURE, object, 0),
         (Part::Trigger(oid), _) => (&super::triggers::TRIGGER, oid, 0),
         (Part::Policy(oid), _) => (&super::policies::POLICY, oid, 0),

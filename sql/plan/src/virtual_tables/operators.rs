@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use super::extension_members::schema_of_member;
 use super::{Definition, Sources, VirtualTable, system_table};
+use crate::catalog::Composition;
 use crate::catalog::oids;
 use crate::error::Error;
+use crate::functions::regproc;
 use crate::functions::{ListedOperator, listed_operators, support_function};
 use crate::value::Value;
 
@@ -23,23 +25,71 @@ const PATTERN_FAMILIES: [u32; 2] = [2095, 2097];
 /// The first OID of the rows of `pg_amop`, as in PostgreSQL.
 const FIRST_MEMBER_OID: u32 = 10_000;
 
+/// A row of `pg_operator`.
+struct Operator<'a> {
+    oid: u32,
+    name: &'a str,
+    schema: u32,
+    owner: u32,
+    /// The OIDs of the types of the left and the right operand, and of the result.
+    types: [u32; 3],
+    built_in: Option<&'static ListedOperator>,
+    function: Value,
+}
+
+fn operators<'a>(sources: &'a Sources<'_>) -> Result<Vec<Operator<'a>>, Error> {
+    let built_in = listed_operators().iter().filter(|it| it.is_installed(sources.catalog));
+    let mut all = Vec::from_iter(built_in.map(|it| Operator {
+        oid: it.oid(),
+        name: it.name,
+        schema: schema_of_member(sources, it.extension),
+        owner: oids::USER,
+        types: [it.left, it.right, it.result],
+        built_in: Some(it),
+        function: support_function(""),
+    }));
+    for it in super::routines::with_operators(sources) {
+        if let (Some(Composition::Operator(function)), [left, right]) = (&it.composition, &it.input_oids()[..]) {
+            all.push(Operator {
+                oid: it.id,
+                name: &it.name,
+                schema: it.schema.oid(),
+                owner: sources.owner(Some(&it.acl)).0,
+                types: [*left, *right, it.result.oid()],
+                built_in: None,
+                function: regproc(sources.context, function.oid)?,
+            });
+        }
+    }
+    Ok(all)
+}
+
+impl Operator<'_> {
+    fn is_built_in_equality(&self) -> bool {
+        self.built_in.is_some() && self.name == "="
+    }
+
+    fn commutator_and_negator(&self) -> (u32, u32) {
+        self.built_in.and_then(ListedOperator::commutator_and_negator).unwrap_or_default()
+    }
+}
+
 system_table! {
     OPERATOR = "pg_catalog"."pg_operator"(2617),
-    |sources| listed_operators().iter().filter(|it| it.is_installed(sources.catalog)),
-    |operator| {
-        "oid" "oid" = Value::Oid(operator.oid());
+    |sources| operators(sources)?, |operator| {
+        "oid" "oid" = Value::Oid(operator.oid);
         "oprname" "name" = operator.name;
-        "oprnamespace" "oid" = Value::Oid(schema_of_member(sources, operator.extension));
-        "oprowner" "oid" = Value::Oid(oids::USER);
-        "oprkind" "char" = if operator.left == 0 { "l" } else { "b" };
-        "oprcanmerge" "bool" = operator.name == "=";
-        "oprcanhash" "bool" = operator.name == "=";
-        "oprleft" "oid" = Value::Oid(operator.left);
-        "oprright" "oid" = Value::Oid(operator.right);
-        "oprresult" "oid" = Value::Oid(operator.result);
-        "oprcom" "oid" = Value::Oid(operator.commutator_and_negator().map_or(0, |(commutator, _)| commutator));
-        "oprnegate" "oid" = Value::Oid(operator.commutator_and_negator().map_or(0, |(_, negator)| negator));
-        "oprcode" "regproc" = support_function("");
+        "oprnamespace" "oid" = Value::Oid(operator.schema);
+        "oprowner" "oid" = Value::Oid(operator.owner);
+        "oprkind" "char" = if operator.types[0] == 0 { "l" } else { "b" };
+        "oprcanmerge" "bool" = operator.is_built_in_equality();
+        "oprcanhash" "bool" = operator.is_built_in_equality();
+        "oprleft" "oid" = Value::Oid(operator.types[0]);
+        "oprright" "oid" = Value::Oid(operator.types[1]);
+        "oprresult" "oid" = Value::Oid(operator.types[2]);
+        "oprcom" "oid" = Value::Oid(operator.commutator_and_negator().0);
+        "oprnegate" "oid" = Value::Oid(operator.commutator_and_negator().1);
+        "oprcode" "regproc" = operator.function.clone();
         "oprrest" "regproc" = support_function("");
         "oprjoin" "regproc" = support_function("");
     }

@@ -4,11 +4,13 @@ use super::extension_members::schema_of_member;
 use super::relations::number;
 use super::routines::{routines, source};
 use super::{Definition, Sources, array, system_table, text_array, vector};
+use crate::catalog::AggregateDefinition;
 use crate::catalog::{Acl, CatalogType, Routine, RoutineParameter, SignatureType, oids};
-use crate::extended::reg::NamedOid;
+use crate::error::Error;
+use crate::functions::regproc;
 use crate::functions::{
-    Declared, Procedure, SupportFunction, Volatility, listed, overloads, parameter_default, procedure_by_oid,
-    standard_body, support_function, support_functions,
+    Declared, Procedure, SupportFunction, Volatility, listed, parameter_default, procedure_by_oid, standard_body,
+    support_function, support_functions,
 };
 use crate::parse::ddl::{Language, ParameterMode, PseudoType, RoutineKind};
 use crate::parse::privileges::ObjectKind;
@@ -93,7 +95,8 @@ impl<'a> Entry<'a> {
     fn kind(self) -> &'static str {
         match self {
             Entry::BuiltIn(it) if it.is_aggregate() => "a",
-            Entry::Defined(it) if it.kind != RoutineKind::Function => "p",
+            Entry::Defined(it) if it.kind == RoutineKind::Aggregate => "a",
+            Entry::Defined(it) if it.kind == RoutineKind::Procedure => "p",
             _ => "f",
         }
     }
@@ -172,7 +175,7 @@ system_table! {
             None => schema_of_member(sources, entry.built_in().and_then(Procedure::extension)),
         });
         "proowner" "oid" = Value::Oid(sources.owner(entry.routine().map(|it| &it.acl)).0);
-        "prolang" "oid" = Value::Oid(entry.routine().map_or(oids::INTERNAL, |it| it.language.oid()));
+        "prolang" "oid" = Value::Oid(entry.routine().filter(|it| it.composition.is_none()).map_or(oids::INTERNAL, |it| it.language.oid()));
         "procost" "float4" = entry.routine().map_or(1.0, |it| it.cost.0);
         "prorows" "float4" = entry.routine().map_or(0.0, |it| it.rows.0);
         "provariadic" "oid" = Value::Oid(match entry.routine() {
@@ -214,39 +217,57 @@ fn aggregate_kind(aggregate: &Procedure) -> &'static str {
     }
 }
 
-// The state of an aggregate is internal, and no function of `pg_proc` updates it.
+/// A row of `pg_aggregate`. The state of a built-in aggregate is internal, and no function of `pg_proc` updates it.
+struct Aggregate<'a> {
+    built_in: Option<&'static Procedure>,
+    defined: Option<&'a AggregateDefinition>,
+    /// The aggregate itself, its transition function and its final function.
+    functions: [Value; 3],
+}
+
+fn aggregates<'a>(sources: &'a Sources<'_>) -> Result<Vec<Aggregate<'a>>, Error> {
+    let functions = |[own, transition, finalizer]: [u32; 3]| -> Result<[Value; 3], Error> {
+        Ok([
+            regproc(sources.context, own)?,
+            regproc(sources.context, transition)?,
+            regproc(sources.context, finalizer)?,
+        ])
+    };
+    let mut all = Vec::new();
+    for it in installed(sources).filter(|it| it.is_aggregate()) {
+        all.push(Aggregate { built_in: Some(it), defined: None, functions: functions([it.oid(), 0, 0])? });
+    }
+    for (id, it) in routines(sources).filter_map(|routine| Some((routine.id, routine.aggregate()?))) {
+        let oids = [id, it.transition.oid, it.finalizer.as_ref().map_or(0, |function| function.oid)];
+        all.push(Aggregate { built_in: None, defined: Some(it), functions: functions(oids)? });
+    }
+    Ok(all)
+}
+
 system_table! {
     AGGREGATE = "pg_catalog"."pg_aggregate"(2600),
-    |sources| installed(sources).filter(|it| it.is_aggregate()),
-    |aggregate| {
-        "aggfnoid" "regproc" = Value::of(NamedOid {
-            kind: Extended::Regproc,
-            oid: aggregate.oid(),
-            name: match overloads(aggregate.name) {
-                [_] => aggregate.name.to_owned(),
-                _ => format!("pg_catalog.{}", aggregate.name),
-            },
-        });
-        "aggkind" "char" = aggregate_kind(aggregate);
-        "aggnumdirectargs" "int2" = number(aggregate.direct_parameters.unwrap_or(0));
-        "aggtransfn" "regproc" = support_function("");
-        "aggfinalfn" "regproc" = support_function("");
+    |sources| aggregates(sources)?, |aggregate| {
+        "aggfnoid" "regproc" = aggregate.functions[0].clone();
+        "aggkind" "char" = aggregate.built_in.map_or("n", aggregate_kind);
+        "aggnumdirectargs" "int2" = number(aggregate.built_in.and_then(|it| it.direct_parameters).unwrap_or(0));
+        "aggtransfn" "regproc" = aggregate.functions[1].clone();
+        "aggfinalfn" "regproc" = aggregate.functions[2].clone();
         "aggcombinefn" "regproc" = support_function("");
         "aggserialfn" "regproc" = support_function("");
         "aggdeserialfn" "regproc" = support_function("");
         "aggmtransfn" "regproc" = support_function("");
         "aggminvtransfn" "regproc" = support_function("");
         "aggmfinalfn" "regproc" = support_function("");
-        "aggfinalextra" "bool" = false;
+        "aggfinalextra" "bool" = aggregate.defined.is_some_and(|it| it.has_extra_arguments);
         "aggmfinalextra" "bool" = false;
         "aggfinalmodify" "char" = "r";
         "aggmfinalmodify" "char" = "r";
         "aggsortop" "oid" = Value::Oid(0);
-        "aggtranstype" "oid" = Value::Oid(INTERNAL_TYPE);
+        "aggtranstype" "oid" = Value::Oid(aggregate.defined.map_or(INTERNAL_TYPE, |it| it.state.oid()));
         "aggtransspace" "int4" = 0;
         "aggmtranstype" "oid" = Value::Oid(0);
         "aggmtransspace" "int4" = 0;
-        "agginitval" "text" = Value::Null;
+        "agginitval" "text" = aggregate.defined.and_then(|it| it.initial.as_deref());
         "aggminitval" "text" = Value::Null;
     }
 }

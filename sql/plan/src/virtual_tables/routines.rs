@@ -10,6 +10,10 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] = &[&ROUTINES, &PARAMETERS];
 
 pub(super) fn routines<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
+    with_operators(sources).filter(|routine| routine.kind != RoutineKind::Operator)
+}
+
+pub(super) fn with_operators<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
     sources.objects().filter_map(|object| if let Object::Routine(routine) = object { Some(&**routine) } else { None })
 }
 
@@ -46,7 +50,7 @@ fn type_name<'a>(sources: &Sources<'a>, ty: &SignatureType) -> Option<TypeName<'
 }
 
 fn result<'a>(sources: &Sources<'a>, routine: &Routine) -> Option<TypeName<'a>> {
-    type_name(sources, &routine.result).filter(|_| routine.kind == RoutineKind::Function)
+    type_name(sources, &routine.result).filter(|_| routine.kind != RoutineKind::Procedure)
 }
 
 fn parameters<'a>(sources: &Sources<'a>) -> Vec<(&'a Routine, i32, &'a RoutineParameter, Option<TypeName<'a>>)> {
@@ -66,7 +70,7 @@ system_table! {
         "routine_catalog" "name" = sources.database;
         "routine_schema" "name" by SchemaName = &*routine.schema.name;
         "routine_name" "name" = routine.name.as_str();
-        "routine_type" "varchar" = routine.kind.word().to_uppercase();
+        "routine_type" "varchar" = routine.composition.is_none().then(|| routine.kind.word().to_uppercase());
         "data_type" "varchar" = ty.as_ref().map(|ty| ty.data_type.as_str());
         "character_maximum_length" "int4" = Value::Null;
         "character_octet_length" "int4" = Value::Null;

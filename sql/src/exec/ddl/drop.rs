@@ -11,6 +11,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{routine_signature, user_type_name};
 use crate::parse::TableName;
 use crate::parse::ddl::RelationKind;
+use crate::parse::ddl::RoutineKind;
 
 pub(super) fn required(dropped: &str, by: &str) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {dropped} because {by} requires it"))
@@ -34,6 +35,9 @@ impl Editor<'_> {
             (_, None) => String::new(),
             (_, Some(Object::Schema(schema))) => format!("schema {}", schema.name),
             (_, Some(Object::Extension(extension))) => format!("extension {}", extension.name),
+            (_, Some(Object::Routine(routine))) if routine.kind == RoutineKind::Operator => {
+                format!("operator {}", routine_signature(&self.context, routine).unwrap_or_default())
+            }
             (_, Some(Object::Routine(routine))) => {
                 format!("function {}", routine_signature(&self.context, routine).unwrap_or_default())
             }

@@ -1,6 +1,7 @@
 //! ALTER and DROP for functions and procedures, and finding the routine that a statement names.
 
 mod bodies;
+mod composed;
 mod create;
 
 use std::sync::Arc;
@@ -23,6 +24,11 @@ fn invalid_definition(message: impl Into<String>) -> Error {
     Error::new(SqlState::new("42P13"), message)
 }
 
+fn not_a_function(routine: &Routine) -> Error {
+    let kind = if routine.kind == RoutineKind::Operator { "operator" } else { "aggregate function" };
+    Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is an {kind}", routine.name))
+}
+
 pub(super) fn written_name(TableName { schema, name, .. }: &TableName) -> String {
     schema.as_ref().map_or_else(|| name.clone(), |schema| format!("{schema}.{name}"))
 }
@@ -31,6 +37,8 @@ impl Editor<'_> {
     pub(super) async fn routine_statement(&mut self, statement: &RoutineStatement) -> Result<(), Error> {
         match statement {
             RoutineStatement::Create(create) => self.create_routine(create).await,
+            RoutineStatement::CreateAggregate(create) => self.create_aggregate(create).await,
+            RoutineStatement::CreateOperator(create) => self.create_operator(create).await,
             RoutineStatement::Alter(name, action) => self.alter_routine(name, action),
             RoutineStatement::Drop { names, if_exists, cascade } => {
                 self.drop_routines(names, *if_exists, *cascade).await
@@ -77,7 +85,7 @@ impl Editor<'_> {
         let mut found =
             self.context.catalog.find_routines(&path, name.schema.as_deref(), &name.name, &mut Vec::new())?;
         let Some(parameters) = parameters else {
-            found.retain(|routine| kind.is_none_or(|kind| routine.kind == kind));
+            found.retain(|routine| routine.kind.is_named_by(*kind));
             return match found[..] {
                 [only] => Ok(only.clone()),
                 [] => {
@@ -105,8 +113,11 @@ impl Editor<'_> {
         let call = format!("{shown}({})", self.type_list(types.iter())?);
         match found[..] {
             [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{word} {call} does not exist"))),
-            [only] if kind.is_none_or(|kind| only.kind == kind) => Ok(only.clone()),
-            [_] => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{call} is not a {word}"))),
+            [only] if only.kind.is_named_by(*kind) => Ok(only.clone()),
+            [_] => {
+                let article = if word.starts_with(['a', 'o']) { "an" } else { "a" };
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{call} is not {article} {word}")))
+            }
             _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("{word} name \"{shown}\" is not unique"))),
         }
     }
@@ -129,7 +140,7 @@ impl Editor<'_> {
             self.rights.require(&schema.acl, Privileges::USAGE, ObjectKind::Schema, name)?;
             for object in self.context.catalog.dependent_objects(schema.id) {
                 if let Object::Routine(routine) = object
-                    && kind.is_none_or(|kind| routine.kind == kind)
+                    && routine.kind.is_named_by(kind)
                 {
                     self.require_routine_owner(routine)?;
                     ids.push(routine.id);
@@ -203,6 +214,10 @@ impl Editor<'_> {
         let (before, old) = (self.catalog(), self.own_routine(name)?);
         let mut new = Routine::clone(&old);
         match action {
+            RoutineAction::Options(_) if old.composition.is_some() => return Err(not_a_function(&old)),
+            RoutineAction::Rename(_) if old.kind == RoutineKind::Operator => {
+                return Err(Error::syntax("an operator cannot be renamed"));
+            }
             RoutineAction::Rename(to) => {
                 self.creation_schema(Some(&old.schema.name))?;
                 new.name.clone_from(to);
@@ -247,6 +262,9 @@ impl Editor<'_> {
                 .as_ref()
                 .is_err_and(|error| [SqlState::WRONG_OBJECT_TYPE, SqlState::AMBIGUOUS_FUNCTION].contains(&error.code));
             let Some(routine) = self.if_exists(if_exists && !exists, found)? else { continue };
+            if routine.kind == RoutineKind::Aggregate && name.kind == Some(RoutineKind::Function) {
+                return Err(not_a_function(&routine).with_hint("Use DROP AGGREGATE to drop aggregate functions."));
+            }
             // The owner of a schema may drop everything in it.
             if !self.context.catalog.schema_by_id(routine.schema.id).is_some_and(|it| self.rights.owns(&it.acl)) {
                 self.require_routine_owner(&routine)?;

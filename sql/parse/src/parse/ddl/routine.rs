@@ -10,6 +10,8 @@ use crate::types::Type;
 #[derive(Clone, Debug)]
 pub enum RoutineStatement {
     Create(Box<CreateRoutine>),
+    CreateAggregate(Box<CreateAggregate>),
+    CreateOperator(Box<CreateOperator>),
     Alter(RoutineName, RoutineAction),
     Drop { names: Vec<RoutineName>, if_exists: bool, cascade: bool },
 }
@@ -35,12 +37,24 @@ pub struct CreateRoutine {
 pub enum RoutineKind {
     Function,
     Procedure,
+    Aggregate,
+    /// A binary operator, named by its symbol.
+    Operator,
 }
 
 impl RoutineKind {
     /// As messages name it.
     pub fn word(self) -> &'static str {
-        if self == RoutineKind::Function { "function" } else { "procedure" }
+        ["function", "procedure", "aggregate", "operator"][self as usize]
+    }
+
+    /// Whether a statement that names the kind `written`, or ROUTINE for `None`, may mean a routine of this kind.
+    pub fn is_named_by(self, written: Option<RoutineKind>) -> bool {
+        match (self, written) {
+            (RoutineKind::Aggregate, Some(RoutineKind::Function)) => true,
+            (_, Some(written)) => self == written,
+            (_, None) => self != RoutineKind::Operator,
+        }
     }
 }
 
@@ -237,4 +251,36 @@ pub enum RoutineAction {
     SetSchema(String),
     Owner(RoleName),
     Options(RoutineOptions),
+}
+
+/// CREATE AGGREGATE.
+#[derive(Clone, Debug)]
+pub struct CreateAggregate {
+    pub name: TableName,
+    pub or_replace: bool,
+    pub parameters: Vec<ParameterDefinition>,
+    /// SFUNC.
+    pub transition: TableName,
+    /// STYPE.
+    pub state: WrittenType,
+    /// INITCOND.
+    pub initial: Option<String>,
+    /// FINALFUNC.
+    pub finalizer: Option<TableName>,
+    /// FINALFUNC_EXTRA.
+    pub has_extra_arguments: bool,
+    pub parallel: Parallel,
+    /// The options that only tune PostgreSQL.
+    pub hints: Vec<String>,
+}
+
+/// CREATE OPERATOR.
+#[derive(Clone, Debug)]
+pub struct CreateOperator {
+    /// Its symbol, and perhaps its schema.
+    pub name: TableName,
+    pub operands: [WrittenType; 2],
+    pub function: TableName,
+    /// The options that only tune PostgreSQL.
+    pub hints: Vec<String>,
 }

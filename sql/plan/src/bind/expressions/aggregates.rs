@@ -6,6 +6,7 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::collation::Collation;
+use super::routine_lookup::FunctionName;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
@@ -14,19 +15,31 @@ use crate::functions::{
     FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call, text_of_collation_key,
 };
 use crate::logical::expression::Expr;
+use crate::logical::fold::Fold;
 use crate::logical::relational::AggregateCall;
+use crate::logical::routine_call::Callee;
 use crate::parse::{SortOrder, sort_order};
 use crate::types::Type;
 
-/// The scalar function that turns an aggregate's result into the call's, with the direct arguments.
-pub(crate) struct Finalizer(Option<(FunctionSig, Vec<Expr>)>);
+/// The steps that turn an aggregate's result into the call's.
+pub(crate) struct Finalizer {
+    /// A scalar function, with the direct arguments.
+    function: Option<(FunctionSig, Vec<Expr>)>,
+    /// A user-defined aggregate, with the type of its result.
+    fold: Option<(Fold, Type)>,
+}
 
 impl Finalizer {
-    pub(crate) fn apply(self, aggregated: Typed) -> Typed {
-        let Some((function, mut arguments)) = self.0 else { return aggregated };
-        arguments.push(aggregated.expr);
-        let ty = function.result.clone();
-        Typed::new(Expr::Function(Box::new(function), arguments), ty)
+    pub(crate) fn apply(self, mut value: Typed) -> Typed {
+        if let Some((function, mut arguments)) = self.function {
+            arguments.push(value.expr);
+            let ty = function.result.clone();
+            value = Typed::new(Expr::Function(Box::new(function), arguments), ty);
+        }
+        match self.fold {
+            Some((fold, ty)) => Typed::new(Callee::Aggregate(Box::new(fold)).over(vec![value.expr]), ty),
+            None => value,
+        }
     }
 }
 
@@ -35,10 +48,16 @@ fn wrong_kind(message: String) -> Error {
 }
 
 impl Binder<'_> {
-    /// A call of an aggregate without OVER.
-    pub(crate) fn aggregate(&mut self, name: &str, function: &ast::Function) -> Result<Typed, Error> {
+    /// A call of an aggregate without OVER. `defined` is its name if it means a user-defined one.
+    pub(crate) fn aggregate(
+        &mut self,
+        name: &str,
+        function: &ast::Function,
+        defined: Option<&FunctionName>,
+    ) -> Result<Typed, Error> {
         self.level.scope.clause.admit_aggregate()?;
-        let (call, finalizer) = self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function))?;
+        let (call, finalizer) =
+            self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function, defined))?;
         // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
         if call.parts().any(Expr::refers_out) && call.parts().all(|part| part.columns().is_empty()) {
             return Err(Error::unsupported(
@@ -55,18 +74,26 @@ impl Binder<'_> {
         &mut self,
         name: &str,
         call: &ast::Function,
+        defined: Option<&FunctionName>,
     ) -> Result<(AggregateCall, Finalizer), Error> {
         let needs_star = || wrong_kind(format!("{name}(*) must be used to call a parameterless aggregate function"));
         let FunctionArguments::List(list) = &call.args else { return Err(needs_star()) };
         let distinct = matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
+        let counts_rows = name == "count" || defined.is_some();
         let mut bound = match &list.args[..] {
-            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if name == "count" && !distinct => Vec::new(),
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if counts_rows && !distinct => Vec::new(),
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => {
                 return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));
             }
-            [] if name == "count" => return Err(needs_star()),
+            [] if counts_rows => return Err(needs_star()),
             arguments => self.positional_arguments(arguments)?,
         };
+        let mut fold = None;
+        if let Some(defined) = defined.filter(|_| call.within_group.is_empty()) {
+            let (row, bound_fold, ty) = self.defined_aggregate(defined, bound.into())?;
+            (bound, fold) = (vec![row], Some((bound_fold, ty)));
+        }
+        let name = if fold.is_some() { "array_agg" } else { name };
         // PostgreSQL finds an untyped argument ambiguous, but the releases took it as text.
         if name == "array_agg" {
             bound = bound.into_iter().map(|argument| self.settle(argument)).collect::<Result<_, _>>()?;
@@ -148,7 +175,7 @@ impl Binder<'_> {
         };
         self.operand_collation = result_collation;
         let finalizer = finalizer.or_else(|| compares_keys.then(text_of_collation_key));
-        let finalizer = Finalizer(finalizer.map(|finalizer| (finalizer, direct_values)));
+        let finalizer = Finalizer { function: finalizer.map(|finalizer| (finalizer, direct_values)), fold };
         Ok((AggregateCall { function, arguments, distinct, filter, order_by }, finalizer))
     }
 

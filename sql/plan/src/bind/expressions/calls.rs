@@ -289,7 +289,7 @@ impl Binder<'_> {
         }
         let name = called.name;
         if let Some(over) = &function.over {
-            return self.window(&name, function, over);
+            return self.window(&name, function, over, None);
         }
         if function.null_treatment.is_some() || !matches!(function.parameters, FunctionArguments::None) {
             return Err(Error::syntax(format!("invalid syntax in call of function {name}")));
@@ -298,7 +298,7 @@ impl Binder<'_> {
             return self.array_subquery(query);
         }
         if is_aggregate(&name) {
-            return self.aggregate(&name, function);
+            return self.aggregate(&name, function, None);
         }
         if !function.within_group.is_empty() {
             if matches!(&name[..], "rank" | "dense_rank" | "percent_rank" | "cume_dist") {

@@ -47,8 +47,8 @@ impl Binder<'_> {
             ast::Expr::BinaryOp { left, op: BinaryOperator::Or, right } => self.junction(left, right, false),
             ast::Expr::BinaryOp { left, op: BinaryOperator::Overlaps, right } => self.overlaps(left, right),
             ast::Expr::BinaryOp { left, op, right } => {
-                let op = binary_operator(op)?;
-                if op.is_comparison()
+                let comparison = binary_operator(op).ok().filter(|op| op.is_comparison());
+                if let Some(op) = comparison
                     && let ast::Expr::Subquery(query) = unnested(right)
                     && let Some(items) = row_items(left).filter(|_| has_several_columns(query))
                 {
@@ -56,13 +56,13 @@ impl Binder<'_> {
                     let right = self.subquery_row(query, left.len())?;
                     return self.row_comparison(op, left.into_iter().zip(right).collect());
                 }
-                if op.is_comparison()
+                if let Some(op) = comparison
                     && let Some(pairs) = self.row_pairs(left, right)?
                 {
                     return self.row_comparison(op, pairs);
                 }
                 let (left, right) = (self.expression(left)?, self.expression(right)?);
-                self.binary(op, left, right)
+                self.any_operator(op, left, right)
             }
             ast::Expr::UnaryOp { op, expr } => self.unary(*op, expr),
             ast::Expr::IsNull(operand) => self.is_null(operand, false),

@@ -78,7 +78,7 @@ pub(crate) fn field(record: &Typed, index: usize) -> Typed {
     Typed::new(expr, ty)
 }
 
-fn construct(ty: Type, items: Vec<Expr>) -> Typed {
+pub(super) fn construct(ty: Type, items: Vec<Expr>) -> Typed {
     Typed::new(Expr::Function(Box::new(row_constructor(ty.clone())), items), ty)
 }
 

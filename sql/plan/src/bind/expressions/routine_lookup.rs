@@ -36,15 +36,25 @@ const KEYWORDS: [&str; 6] = ["array", "coalesce", "greatest", "grouping", "least
 pub(crate) struct FunctionName {
     pub schema: Option<String>,
     pub name: String,
-    position: Option<u32>,
+    pub(super) position: Option<u32>,
     pub routines: Vec<Arc<Routine>>,
     /// Its schema rules out built-in functions.
-    excludes_built_ins: bool,
+    pub(super) excludes_built_ins: bool,
 }
 
 impl FunctionName {
     pub(crate) fn built_in(name: &str) -> FunctionName {
         FunctionName { name: name.to_owned(), ..FunctionName::default() }
+    }
+
+    /// With a schema, it can mean only these routines.
+    pub(super) fn of_routines(schema: Option<&str>, name: &str, routines: Vec<Arc<Routine>>) -> FunctionName {
+        FunctionName {
+            schema: schema.map(str::to_owned),
+            routines,
+            excludes_built_ins: schema.is_some(),
+            ..FunctionName::built_in(name)
+        }
     }
 
     fn written(&self) -> String {
@@ -55,7 +65,7 @@ impl FunctionName {
 /// A call whose result is not yet checked against domains.
 pub(crate) struct BoundRoutine {
     pub call: RoutineCall,
-    arguments: Vec<Expr>,
+    pub(super) arguments: Vec<Expr>,
 }
 
 /// The meaning of a call.
@@ -66,7 +76,7 @@ pub(crate) enum Resolution {
 }
 
 /// The declared type and the domain of a parameter or result.
-fn declared(ty: &SignatureType, catalog: &Catalog) -> Result<(Declared, Option<u32>), Error> {
+pub(super) fn declared(ty: &SignatureType, catalog: &Catalog) -> Result<(Declared, Option<u32>), Error> {
     let pseudo = match (ty, ty.resolved(catalog)) {
         (_, Some((Type::Record(None), _))) => Pseudo::Record,
         (_, Some((ty, None))) => return Ok((Declared::Exact(ty.base()), None)),
@@ -124,8 +134,8 @@ fn of_procedure(mut error: Error) -> Error {
 /// 42809 for a function where a procedure is `expected`, or the reverse.
 fn wrong_kind(name: &FunctionName, call: Call<'_>, expected: RoutineKind) -> Error {
     let (problem, hint) = match expected {
-        RoutineKind::Function => ("is a procedure", "To call a procedure, use CALL."),
         RoutineKind::Procedure => ("is not a procedure", "To call a function, use SELECT."),
+        _ => ("is a procedure", "To call a procedure, use CALL."),
     };
     let types = Vec::from_iter(call.types.iter().map(Type::plain_name)).join(", ");
     Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{}({types}) {problem}", name.written())).with_hint(hint)
@@ -167,7 +177,7 @@ impl Binder<'_> {
     }
 
     /// The routines that a name may mean. If there are any, the plan relies on them.
-    fn routines_named(&mut self, schema: Option<&str>, name: &str) -> Result<Vec<Arc<Routine>>, Error> {
+    pub(super) fn routines_named(&mut self, schema: Option<&str>, name: &str) -> Result<Vec<Arc<Routine>>, Error> {
         if let Some(pinned) = self.pinned_routines(schema, name) {
             return Ok(pinned.into_iter().cloned().collect());
         }
@@ -203,6 +213,13 @@ impl Binder<'_> {
         name: &FunctionName,
         call: &ast::Function,
     ) -> Result<Option<Typed>, Error> {
+        if self.calls_defined_aggregate(name, call)? {
+            return match &call.over {
+                Some(over) => self.window(&name.name, call, over, Some(name)),
+                None => self.aggregate(&name.name, call, Some(name)),
+            }
+            .map(Some);
+        }
         let Some(written) = plain_arguments(call) else {
             if name.excludes_built_ins || (call.over.is_some() && !is_aggregate(&name.name)) {
                 let message = format!("{} is not a window function nor an aggregate function", name.written());
@@ -223,6 +240,22 @@ impl Binder<'_> {
             }
             Resolution::BuiltIn(bound) => self.named_call(&name.name, bound).map(Some),
         }
+    }
+
+    /// Whether the arguments of a call choose a user-defined aggregate.
+    fn calls_defined_aggregate(&mut self, name: &FunctionName, call: &ast::Function) -> Result<bool, Error> {
+        let FunctionArguments::List(list) = &call.args else { return Ok(false) };
+        if name.routines.iter().all(|routine| routine.kind != RoutineKind::Aggregate) {
+            return Ok(false);
+        }
+        let prerequisites = self.prerequisites.len();
+        let arguments = match &list.args[..] {
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new().into(),
+            written => self.arguments(written)?,
+        };
+        let found = self.resolve_routine(name, arguments, RoutineKind::Function)?;
+        self.prerequisites.truncate(prerequisites);
+        Ok(matches!(found, Resolution::Routine(bound) if bound.call.routine.kind == RoutineKind::Aggregate))
     }
 
     /// `value.name` as the call of a routine; `None` if none fits. Stored expressions cannot use this notation.
@@ -311,7 +344,9 @@ impl Binder<'_> {
         match choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)? {
             Chosen::Nothing if name.excludes_built_ins => Err(reworded(undefined_function(&name.written(), call))),
             Chosen::Nothing | Chosen::BuiltIn => Ok(Resolution::BuiltIn(given)),
-            Chosen::Routine { index, .. } if name.routines[index].kind != kind => Err(wrong_kind(name, call, kind)),
+            Chosen::Routine { index, .. } if !name.routines[index].kind.is_named_by(Some(kind)) => {
+                Err(wrong_kind(name, call, kind))
+            }
             Chosen::Routine { index, arguments, is_spread } => {
                 let routine = &name.routines[index];
                 self.rely_on_routine(routine, name.position);
@@ -415,6 +450,9 @@ impl Binder<'_> {
     /// The result of a call, checked against its domains. A set is an array of its rows.
     pub(crate) fn result_of_call(&mut self, BoundRoutine { call, arguments }: BoundRoutine) -> Result<Typed, Error> {
         let (routine, ty) = (call.routine.clone(), call.result_type.clone());
+        if routine.composition.is_some() {
+            return Err(Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in this place"));
+        }
         let domain_of = |ty: &SignatureType| ty.resolved(self.catalog).and_then(|(_, domain)| domain);
         let domain = domain_of(&routine.result);
         let outputs = Vec::from_iter(routine.outputs().map(|output| domain_of(&output.ty)));
@@ -429,6 +467,7 @@ impl Binder<'_> {
             bound = match bound {
                 Expr::Call(callee, arguments) => match &**callee {
                     Callee::Routine(resolved) => break (resolved, arguments),
+                    Callee::Aggregate(fold) => return Some((self.routine_name(&fold.routine)?, Vec::new())),
                     _ => arguments.first()?,
                 },
                 Expr::Function(check, arguments) if matches!(check.body, crate::functions::Body::Check(_)) => {
@@ -451,13 +490,18 @@ impl Binder<'_> {
             }
         }
         types.truncate(plain_arguments(call).map_or(usize::MAX, |arguments| arguments.len()));
+        Some((self.routine_name(routine)?, types))
+    }
+
+    /// The name of a routine as the session must write it.
+    fn routine_name(&self, routine: &Routine) -> Option<String> {
         let is_visible = self.catalog.routine_is_visible(&self.context.search_path().ok()?, routine);
         let name = if is_visible {
             crate::keywords::quote_ident(&routine.name)
         } else {
             qualified_name(&routine.schema.name, &routine.name)
         };
-        Some((name, types))
+        Some(name)
     }
 
     fn routine_value(&mut self, bound: BoundRoutine) -> Result<Typed, Error> {

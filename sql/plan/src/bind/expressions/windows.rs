@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use sqlparser::ast::{self, FunctionArgumentClause, FunctionArguments, NamedWindowExpr, WindowType};
 
 use super::aggregates::Finalizer;
+use super::routine_lookup::FunctionName;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::name_scope::Clause;
 use crate::cast::{CastContext, common_type, resolve_cast};
@@ -33,11 +34,18 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// Binds a call with OVER.
-    pub(crate) fn window(&mut self, name: &str, function: &ast::Function, over: &WindowType) -> Result<Typed, Error> {
+    /// Binds a call with OVER. `defined` is its name if it means a user-defined aggregate.
+    pub(crate) fn window(
+        &mut self,
+        name: &str,
+        function: &ast::Function,
+        over: &WindowType,
+        defined: Option<&FunctionName>,
+    ) -> Result<Typed, Error> {
         self.level.scope.clause.admit_window()?;
         let spec = self.window_spec(over)?;
-        let (call, finalizer) = self.within(Clause::Window, |binder| binder.window_call(name, function, &spec))?;
+        let (call, finalizer) =
+            self.within(Clause::Window, |binder| binder.window_call(name, function, &spec, defined))?;
         let ty = call.ty.clone();
         self.level.windows.push(call);
         let result = Typed::new(Expr::Window(self.level.windows.len() - 1), ty);
@@ -81,6 +89,7 @@ impl Binder<'_> {
         name: &str,
         function: &ast::Function,
         spec: &ast::WindowSpec,
+        defined: Option<&FunctionName>,
     ) -> Result<(WindowCall, Option<Finalizer>), Error> {
         if !function.within_group.is_empty() {
             let message = format!("OVER is not supported for ordered-set aggregate {name}");
@@ -90,8 +99,8 @@ impl Binder<'_> {
         let FunctionArguments::List(list) = &function.args else {
             return Err(Error::syntax(format!("invalid syntax in call of function {name}")));
         };
-        let (function, arguments, filter, ty) = if is_aggregate(name) {
-            let (call, finish) = self.aggregate_call(name, function)?;
+        let (function, arguments, filter, ty) = if is_aggregate(name) || defined.is_some() {
+            let (call, finish) = self.aggregate_call(name, function, defined)?;
             finalizer = Some(finish);
             if call.distinct {
                 return Err(Error::new(

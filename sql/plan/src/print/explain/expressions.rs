@@ -69,6 +69,7 @@ impl Describer<'_> {
             Expr::Function(function, arguments) => format!("{}({})", function.name, self.list(arguments, ", ", row)),
             Expr::Call(callee, arguments) => match &**callee {
                 Callee::Routine(call) => format!("{}({})", call.routine.name, self.list(arguments, ", ", row)),
+                Callee::Aggregate(fold) => format!("{}({})", fold.routine.name, self.list(arguments, ", ", row)),
                 Callee::Domain(_) => format!("domain_check({})", self.list(arguments, ", ", row)),
                 Callee::Subquery { slots, .. } => format!("(InitPlan {})", slots.last().map_or(0, |slot| slot + 1)),
             },

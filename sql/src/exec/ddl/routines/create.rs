@@ -137,19 +137,27 @@ impl Editor<'_> {
             rows: Estimate(if create.returns_set { 1000.0 } else { 0.0 }),
             settings: Vec::new(),
             uses,
+            composition: None,
         };
         self.apply_options(&mut routine, &create.options)?;
-        check_signature(&routine)?;
-        match self.overload_like(&routine, &routine.schema, &routine.name) {
+        self.store_new_routine(&mut routine, create.or_replace).await?;
+        self.validate_body(&mut routine)?;
+        self.renew_dependents(routine.id)
+    }
+
+    /// Checks the signature, and adds the routine to the catalog or replaces its earlier version.
+    pub(super) async fn store_new_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<(), Error> {
+        check_signature(routine)?;
+        match self.overload_like(routine, &routine.schema, &routine.name) {
             None => routine.id = self.transaction.new_storage_id().await?,
-            Some(_) if !create.or_replace => {
+            Some(_) if !or_replace => {
                 return Err(Error::new(
                     DUPLICATE_FUNCTION,
                     format!("function \"{}\" already exists with same argument types", routine.name),
                 ));
             }
             Some(old) => {
-                self.check_replacement(&old, &routine)?;
+                self.check_replacement(&old, routine)?;
                 (routine.id, routine.acl, routine.comments) = (old.id, old.acl.clone(), old.comments.clone());
             }
         }
@@ -159,8 +167,7 @@ impl Editor<'_> {
         if before.routines_in(routine.schema.id, &routine.name).any(|other| other.id != routine.id) {
             self.follow_changes(&before, [routine.id])?;
         }
-        self.validate_body(&mut routine)?;
-        self.renew_dependents(routine.id)
+        Ok(())
     }
 
     /// Checks the body of a routine that is already in the catalog. Dumps switch this off for bodies in strings.
@@ -186,7 +193,7 @@ impl Editor<'_> {
     }
 
     /// 42501 without USAGE on the type.
-    fn usable_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
+    pub(super) fn usable_type(&self, written: &WrittenType) -> Result<SignatureType, Error> {
         let ty = self.signature_type(written)?;
         if let Some(definition) = ty.definition(&self.context.catalog).and_then(|found| found.definition()) {
             self.rights.require(&definition.shape.acl, Privileges::USAGE, ObjectKind::Type, &definition.shape.name)?;
@@ -218,8 +225,11 @@ impl Editor<'_> {
         self.require_routine_owner(old)?;
         let word = old.kind.word();
         if old.kind != new.kind {
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot change routine kind")
-                .with_detail(format!("\"{}\" is a {word}.", old.name)));
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot change routine kind").with_detail(format!(
+                "\"{}\" is {} {word}.",
+                old.name,
+                if old.composition.is_some() { "an" } else { "a" }
+            )));
         }
         let columns = |routine: &Routine| Vec::from_iter(routine.outputs().map(|it| (it.name.clone(), it.ty.oid())));
         let defaults = |routine: &Routine| routine.inputs().filter(|it| it.default.is_some()).count();

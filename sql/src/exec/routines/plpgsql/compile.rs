@@ -158,8 +158,8 @@ impl Compiled {
             provided.push(declared);
         }
         let kind = match routine.kind {
-            ddl::RoutineKind::Function => RoutineKind::Function,
             ddl::RoutineKind::Procedure => RoutineKind::Procedure,
+            _ => RoutineKind::Function,
         };
         let signature = Signature {
             returns_void: routine.result == SignatureType::BuiltIn(Type::Void),

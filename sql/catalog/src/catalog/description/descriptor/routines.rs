@@ -43,6 +43,8 @@ pub(super) struct RoutineMessage {
     uses: Vec<EdgeMessage>,
     #[prost(message, repeated, tag = "16")]
     names: Vec<PinnedNames>,
+    #[prost(bytes = "vec", optional, tag = "17")]
+    composition: Option<Vec<u8>>,
 }
 
 pub(super) fn routine_message(it: &Routine) -> RoutineMessage {
@@ -62,6 +64,7 @@ pub(super) fn routine_message(it: &Routine) -> RoutineMessage {
         cost: it.cost.0,
         rows: it.rows.0,
         settings: pack(&it.settings),
+        composition: it.composition.as_ref().map(pack),
         uses: it.uses.iter().map(|used| edge_message(&(Part::Whole, *used))).collect(),
     }
 }
@@ -95,6 +98,7 @@ pub(super) fn read_routine(
         cost: Estimate(stored.cost),
         rows: Estimate(stored.rows),
         settings: unpack(&stored.settings)?,
+        composition: stored.composition.as_deref().map(unpack).transpose()?,
         uses: read_all(stored.uses, |edge| Ok(read_edge(edge)?.1))?,
     })
 }

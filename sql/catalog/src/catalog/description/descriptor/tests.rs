@@ -177,6 +177,7 @@ fn random_routine(schema: &Schema, rng: &mut StdRng) -> Routine {
         acl: acl(rng),
         comments: schema.comments.clone(),
         kind: ddl::RoutineKind::Procedure,
+        composition: None,
         parameters: vec![parameter],
         result: SignatureType::BuiltIn(Type::Record(None)),
         returns_set: rng.random(),
