@@ -14,6 +14,7 @@ mod domains;
 mod drop;
 mod exclusions;
 mod extensions;
+mod grants;
 mod indexes;
 mod inheritance;
 mod locks;

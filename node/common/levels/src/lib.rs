@@ -101,10 +101,12 @@ features! {
     PinnedBodies = 4,
     /// EXCLUDE constraints.
     ExclusionConstraints = 4,
-    /// Privileges that the owner of a relation has revoked from itself.
+    /// Privileges that the owner of an object has revoked from itself.
     WithheldPrivileges = 4,
     /// Members of PostgreSQL's predefined roles.
     PredefinedRoles = 4,
+    /// Grant options, grantors other than the owner, and the MAINTAIN privilege.
+    GrantOptions = 4,
     /// User-defined aggregates and operators.
     AggregatesAndOperators = 4,
     /// Foreign keys that reference a partitioned table.

@@ -1,7 +1,7 @@
 //! Owners and privileges, as the catalog stores them.
 //!
-//! Roles are named, not numbered: they belong to the grid, and a database may be restored in another. Only an owner
-//! grants. It has all privileges that it has not revoked from itself.
+//! Roles are named, not numbered: they belong to the grid, and a database may be restored in another. An owner has all
+//! privileges that it has not revoked from itself. Every other grantor holds a grant option that leads back to it.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,24 +15,30 @@ pub struct Acl {
     pub owner: Option<String>,
     /// None is empty, and none is there twice.
     pub grants: Vec<Granted>,
-    /// The privileges on a relation that its owner has revoked from itself. Only descriptors store them.
+    /// The privileges that the owner has revoked from itself.
     #[serde(skip)]
     pub withheld: Privileges,
 }
 
-/// What one role was granted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The privileges that one role has granted to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {
     /// `None` for PUBLIC.
     pub to: Option<String>,
     /// The id of a column; `None` for the whole.
     pub column: Option<usize>,
     pub privileges: Privileges,
+    /// The privileges among those that it may pass on.
+    #[serde(skip)]
+    pub grantable: Privileges,
+    /// The grantor; `None` for the owner.
+    #[serde(skip)]
+    pub by: Option<String>,
 }
 
 impl Acl {
     pub fn for_all(privileges: Privileges) -> Acl {
-        Acl { grants: vec![Granted { to: None, column: None, privileges }], ..Acl::default() }
+        Acl { grants: vec![Granted { privileges, ..Granted::default() }], ..Acl::default() }
     }
 
     pub fn owned_by(owner: Option<String>) -> Acl {
@@ -41,7 +47,7 @@ impl Acl {
 
     /// Applies a GRANT or REVOKE to the owner's own privileges, if it names the owner and the whole object.
     pub fn change_own(&mut self, change: &Granted, gives: bool) {
-        if change.to.is_some() && change.to == self.owner && change.column.is_none() {
+        if change.to.is_some() && change.to == self.owner && change.column.is_none() && change.by.is_none() {
             self.withheld =
                 if gives { self.withheld.without(change.privileges) } else { self.withheld | change.privileges };
         }
@@ -52,20 +58,70 @@ impl Acl {
     }
 
     pub fn grant(&mut self, new: Granted) {
-        match self.grants.iter_mut().find(|known| (&known.to, known.column) == (&new.to, new.column)) {
-            Some(known) => known.privileges = known.privileges | new.privileges,
+        let is_same = |known: &&mut Granted| (&known.to, known.column, &known.by) == (&new.to, new.column, &new.by);
+        match self.grants.iter_mut().find(is_same) {
+            Some(known) => {
+                known.privileges = known.privileges | new.privileges;
+                known.grantable = known.grantable | new.grantable;
+            }
             None => self.grants.push(new),
         }
     }
 
-    /// What is taken away on the whole goes on each column too.
+    /// Takes away the privileges and the grant options of `gone`, on the whole also from each column. The grants
+    /// that depend on those stay until [`Acl::drop_unsupported`].
     pub fn revoke(&mut self, gone: &Granted) {
         for known in &mut self.grants {
-            if known.to == gone.to && (gone.column.is_none() || known.column == gone.column) {
+            if (&known.to, &known.by) == (&gone.to, &gone.by) && (gone.column.is_none() || known.column == gone.column)
+            {
                 known.privileges = known.privileges.without(gone.privileges);
+                known.grantable = known.grantable.without(gone.privileges | gone.grantable);
             }
         }
         self.grants.retain(|known| !known.privileges.is_empty());
+    }
+
+    /// The privileges that `role` may grant on the whole or on a column by its own grant options.
+    pub fn grantable_by(&self, role: &str, column: Option<usize>) -> Privileges {
+        let own = self
+            .grants
+            .iter()
+            .filter(|it| it.to.as_deref() == Some(role) && (it.column.is_none() || it.column == column));
+        own.fold(Privileges::default(), |all, granted| all | granted.grantable)
+    }
+
+    /// Removes the privileges whose grantors have lost the grant option. Returns whether there were any.
+    pub fn drop_unsupported(&mut self) -> bool {
+        // Starting from the owner's grants, so that roles cannot keep an option by granting it to each other.
+        let mut supported = self.clone();
+        supported
+            .grants
+            .iter_mut()
+            .filter(|it| it.by.is_some())
+            .for_each(|it| (it.privileges, it.grantable) = Default::default());
+        loop {
+            let before = supported.clone();
+            for (new, old) in supported.grants.iter_mut().zip(&self.grants) {
+                if let Some(by) = &old.by {
+                    let allowed = before.grantable_by(by, old.column);
+                    (new.privileges, new.grantable) = (old.privileges.among(allowed), old.grantable.among(allowed));
+                }
+            }
+            if supported == before {
+                break;
+            }
+        }
+        let has_changed = supported != *self;
+        supported.grants.retain(|known| !known.privileges.is_empty());
+        *self = supported;
+        has_changed
+    }
+
+    /// Whether it has a part that the formats below feature level 4 lack.
+    pub fn needs_level_4(&self) -> bool {
+        let is_new =
+            |it: &Granted| it.by.is_some() || !it.grantable.is_empty() || it.privileges.has_any(Privileges::MAINTAIN);
+        !self.withheld.is_empty() || self.grants.iter().any(is_new)
     }
 
     /// Whether somebody may have a privilege on the whole by this one, and not by `other`.
@@ -82,7 +138,11 @@ impl Acl {
     /// The former owner keeps nothing. The new one gets its privileges, in addition to those granted to it.
     pub fn give_to(&mut self, owner: Option<String>) {
         let former = std::mem::replace(&mut self.owner, owner);
-        self.revoke_all(former.as_slice());
+        for granted in std::mem::take(&mut self.grants) {
+            if former.is_none() || granted.to != former {
+                self.grant(Granted { by: granted.by.clone().filter(|by| Some(by) != self.owner.as_ref()), ..granted });
+            }
+        }
         self.grants.clone().iter().for_each(|granted| self.change_own(granted, true));
     }
 
@@ -92,6 +152,7 @@ impl Acl {
 
     pub fn revoke_all(&mut self, roles: &[String]) {
         self.grants.retain(|known| known.to.as_ref().is_none_or(|to| !roles.contains(to)));
+        self.drop_unsupported();
     }
 
     pub fn names(&self, role: &str) -> bool {
@@ -100,16 +161,24 @@ impl Acl {
 
     /// As PostgreSQL's `aclitem`s, of the whole, where the owner has all of a kind, or of a column.
     pub fn items(&self, owner: &str, of: Result<ObjectKind, usize>) -> Vec<String> {
-        let item = |to: Option<&str>, privileges: Privileges| {
-            format!("{}={}/{}", to.map(quote_ident).unwrap_or_default(), privileges.letters(), quote_ident(owner))
+        let item = |to: Option<&str>, privileges: Privileges, grantable: Privileges, by: &str| {
+            let mark =
+                |letter| if grantable.letters().contains(letter) { format!("{letter}*") } else { String::from(letter) };
+            let letters = String::from_iter(privileges.names().map(|(_, letter)| mark(letter)));
+            format!("{}={letters}/{}", to.map(quote_ident).unwrap_or_default(), quote_ident(by))
         };
-        let is_listed =
-            |known: &&Granted| known.to.as_deref() != Some(owner) || (of.is_err() && !self.withheld.is_empty());
+        let is_listed = |known: &&Granted| {
+            known.to.as_deref() != Some(owner) || known.by.is_some() || (of.is_err() && !self.withheld.is_empty())
+        };
         let granted = self.grants.iter().filter(|known| known.column == of.err()).filter(is_listed);
-        let granted: Vec<String> = granted.map(|known| item(known.to.as_deref(), known.privileges)).collect();
+        let granted: Vec<String> = granted
+            .map(|known| {
+                item(known.to.as_deref(), known.privileges, known.grantable, known.by.as_deref().unwrap_or(owner))
+            })
+            .collect();
         let own = of.ok().filter(|_| !granted.is_empty() || !self.withheld.is_empty());
         let own = own.map(|kind| kind.privileges().without(self.withheld)).filter(|own| !own.is_empty());
-        own.map(|own| item(Some(owner), own)).into_iter().chain(granted).collect()
+        own.map(|own| item(Some(owner), own, Privileges::default(), owner)).into_iter().chain(granted).collect()
     }
 }
 
@@ -120,6 +189,9 @@ pub fn system_table_acl(name: &str) -> Acl {
         _ => Acl::for_all(Privileges::SELECT),
     }
 }
+
+/// The withheld privileges of an [`Acl`], and the grant options and the grantor of each grant.
+pub(super) type AclExtension = (Privileges, Vec<(Privileges, Option<String>)>);
 
 /// What is not about single relations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +221,27 @@ impl DatabaseAcl {
     /// Whether it has default privileges for routines, which binaries below feature level 3 cannot decode.
     pub(super) fn names_routines(&self) -> bool {
         self.defaults.iter().any(|(kind, _)| *kind == ObjectKind::Function)
+    }
+
+    fn all_mut(&mut self) -> impl Iterator<Item = &mut Acl> {
+        [&mut self.database, &mut self.schema].into_iter().chain(self.defaults.iter_mut().map(|(_, acl)| acl))
+    }
+
+    /// The fields that its serde form skips, for each [`Acl`] in it; `None` if none needs them.
+    pub(super) fn extension(&self) -> Option<Vec<AclExtension>> {
+        let all =
+            Vec::from_iter([&self.database, &self.schema].into_iter().chain(self.defaults.iter().map(|(_, acl)| acl)));
+        let of = |acl: &&Acl| (acl.withheld, acl.grants.iter().map(|it| (it.grantable, it.by.clone())).collect());
+        all.iter().any(|acl| acl.needs_level_4()).then(|| all.iter().map(of).collect())
+    }
+
+    /// The reverse of [`DatabaseAcl::extension`].
+    pub(super) fn extended(mut self, extension: Vec<AclExtension>) -> DatabaseAcl {
+        for (acl, (withheld, grants)) in self.all_mut().zip(extension) {
+            acl.withheld = withheld;
+            acl.grants.iter_mut().zip(grants).for_each(|(it, stored)| (it.grantable, it.by) = stored);
+        }
+        self
     }
 
     /// That of a new relation.

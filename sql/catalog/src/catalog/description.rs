@@ -29,6 +29,8 @@ const TABLE_WITH_SEMANTICS: u8 = 6;
 const DESCRIPTOR: u8 = 7;
 const NAMES: u8 = 8;
 const INITIAL_SCHEMA_DROPPED: u8 = 9;
+/// As [`ACL`], followed by what serde skips there.
+const EXTENDED_ACL: u8 = 12;
 
 /// What one row of the catalog describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,6 +170,7 @@ impl Description {
     pub fn feature_level_of(row: &[u8]) -> u32 {
         match row.first() {
             Some(&TABLE) => 1,
+            Some(&EXTENDED_ACL) => Feature::GrantOptions.level(),
             Some(&ACL) if Description::decode(row).is_ok_and(|acl| acl.feature_of_level_3().is_some()) => 3,
             Some(&(CONSTRAINED_TABLE | SEQUENCE | STATISTICS | ACL)) => 2,
             _ => 3,
@@ -211,7 +214,10 @@ impl Description {
             Description::Type(definition) => descriptor::encode_type(definition),
             Description::Extension(extension) => descriptor::encode_extension(extension),
             Description::Routine(routine) => descriptor::encode_routine(routine),
-            Description::Acl(acl) => write(ACL, acl),
+            Description::Acl(acl) => match acl.extension() {
+                Some(extension) => write(EXTENDED_ACL, &(acl, extension)),
+                None => write(ACL, acl),
+            },
             Description::Statistics(statistics) => write(STATISTICS, statistics),
             Description::Names(names) => write(NAMES, names),
             Description::InitialSchemaDropped => vec![INITIAL_SCHEMA_DROPPED],
@@ -230,6 +236,7 @@ impl Description {
             SEQUENCE => Description::Sequence(positional::decode_sequence(bytes)?),
             STATISTICS => Description::Statistics(take(&mut bytes)?),
             ACL => Description::Acl(take(&mut bytes)?),
+            EXTENDED_ACL => Description::Acl(take::<DatabaseAcl>(&mut bytes)?.extended(take(&mut bytes)?)),
             DESCRIPTOR => descriptor::decode(bytes)?,
             NAMES => Description::Names(take(&mut bytes)?),
             INITIAL_SCHEMA_DROPPED if bytes.is_empty() => Description::InitialSchemaDropped,

@@ -226,6 +226,21 @@ impl Rights {
             })
     }
 
+    /// Whether it may grant any of these privileges on the whole, or on a column whose id `counts`.
+    pub fn may_grant(&self, acl: &Acl, privileges: Privileges, counts: impl Fn(usize) -> bool) -> bool {
+        self.owns(acl)
+            || acl.grants.iter().any(|granted| {
+                granted.grantable.has_any(privileges)
+                    && granted.column.is_none_or(&counts)
+                    && granted.to.as_ref().is_some_and(|to| self.inherited.contains(to))
+            })
+    }
+
+    /// Whether it may run ANALYZE, REINDEX, CLUSTER and REFRESH on a relation.
+    pub fn maintains(&self, acl: &Acl) -> bool {
+        self.owns(acl) || self.has(acl, Privileges::MAINTAIN, |_| false)
+    }
+
     /// Whether it has any of these privileges on a schema.
     pub fn has_on_schema(&self, acl: &Acl, privileges: Privileges) -> bool {
         let uses_all = || self.inherited.contains(READ_ALL_DATA) || self.inherited.contains(WRITE_ALL_DATA);

@@ -40,20 +40,15 @@ fn has(
     list: &Value,
     counts: impl Fn(usize) -> bool,
 ) -> Result<Option<bool>, Error> {
-    has_among(rights, acl, kind.privileges(), list, |privilege| match kind {
+    has_among(kind.valid_privileges(), list, |privilege, to_grant| match kind {
+        _ if to_grant => rights.may_grant(acl, privilege, &counts),
         ObjectKind::Schema => rights.has_on_schema(acl, privilege),
         _ => rights.has(acl, privilege, &counts),
     })
 }
 
-/// As [`has`], for an object that can have the `valid` privileges.
-fn has_among(
-    rights: &Rights,
-    acl: &Acl,
-    valid: Privileges,
-    list: &Value,
-    holds: impl Fn(Privileges) -> bool,
-) -> Result<Option<bool>, Error> {
+/// As [`has`], for an object that can have the `valid` privileges. `holds` is told whether the grant option is meant.
+fn has_among(valid: Privileges, list: &Value, holds: impl Fn(Privileges, bool) -> bool) -> Result<Option<bool>, Error> {
     let mut has_any = false;
     for word in list.as_str().unwrap_or_default().split(',').map(|word| word.trim().to_uppercase()) {
         let to_grant = word.strip_suffix(" WITH GRANT OPTION");
@@ -61,7 +56,7 @@ fn has_among(
         let unknown =
             || Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{word}\""));
         let privilege = privilege.ok_or_else(unknown)?;
-        has_any |= if to_grant.is_some() { rights.owns(acl) } else { holds(privilege) };
+        has_any |= holds(privilege, to_grant.is_some());
     }
     Ok(Some(has_any))
 }
@@ -152,18 +147,18 @@ pub(super) fn on_type(context: Context<'_>, a: &[Value]) -> Result<Value, Error>
 }
 
 pub(super) fn on_language(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, _, [language, list]| {
+    ask(context, a, |_, _, [language, list]| {
         let known = [(oids::INTERNAL, "internal"), (Language::Sql.oid(), "sql"), (Language::Plpgsql.oid(), "plpgsql")];
         let exists = is_among("language", &known, language)?;
-        Ok(has_among(rights, &Acl::for_all(Privileges::USAGE), Privileges::USAGE, list, |_| true)?.filter(|_| exists))
+        Ok(has_among(Privileges::USAGE, list, |_, to_grant| !to_grant)?.filter(|_| exists))
     })
 }
 
 /// As in PostgreSQL, only superusers have CREATE on the default tablespace, and nobody needs it.
 pub(super) fn on_tablespace(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, _, [tablespace, list]| {
+    ask(context, a, |_, _, [tablespace, list]| {
         let exists = is_tablespace(tablespace)?;
-        Ok(has_among(rights, &Acl::default(), Privileges::CREATE, list, |_| false)?.filter(|_| exists))
+        Ok(has_among(Privileges::CREATE, list, |_, _| false)?.filter(|_| exists))
     })
 }
 

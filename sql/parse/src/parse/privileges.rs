@@ -27,9 +27,11 @@ impl Privileges {
     pub const TEMPORARY: Privileges = Privileges(1 << 9);
     pub const CONNECT: Privileges = Privileges(1 << 10);
     pub const EXECUTE: Privileges = Privileges(1 << 11);
+    /// Of PostgreSQL 17. GRANT ALL does not include it, so that privileges are shown as in version 15.
+    pub const MAINTAIN: Privileges = Privileges(1 << 12);
 
     /// In the order of the bits, each with the letter that PostgreSQL shows.
-    const NAMES: [(&str, char); 12] = [
+    const NAMES: [(&str, char); 13] = [
         ("INSERT", 'a'),
         ("SELECT", 'r'),
         ("UPDATE", 'w'),
@@ -42,6 +44,7 @@ impl Privileges {
         ("TEMPORARY", 'T'),
         ("CONNECT", 'c'),
         ("EXECUTE", 'X'),
+        ("MAINTAIN", 'm'),
     ];
 
     pub fn named(word: &str) -> Option<Privileges> {
@@ -60,6 +63,10 @@ impl Privileges {
 
     pub fn has_any(self, others: Privileges) -> bool {
         self.0 & others.0 != 0
+    }
+
+    pub fn among(self, others: Privileges) -> Privileges {
+        Privileges(self.0 & others.0)
     }
 
     pub fn without(self, others: Privileges) -> Privileges {
@@ -124,10 +131,15 @@ impl ObjectKind {
         }
     }
 
+    /// The privileges that it can have.
+    pub fn valid_privileges(self) -> Privileges {
+        if self == ObjectKind::Table { self.privileges() | Privileges::MAINTAIN } else { self.privileges() }
+    }
+
     /// Those that were written for it, `None` for ALL. Errors: 0LP01.
     pub fn admit(self, written: Option<Privileges>) -> Result<Privileges, Error> {
         let written = written.unwrap_or(self.privileges());
-        written.without(self.privileges()).names().next().map_or(Ok(written), |(name, _)| {
+        written.without(self.valid_privileges()).names().next().map_or(Ok(written), |(name, _)| {
             let message = format!("invalid privilege type {name} for {}", self.word());
             Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message))
         })
@@ -143,6 +155,10 @@ pub struct Grant {
     pub privileges: Vec<(Option<Privileges>, Vec<String>)>,
     pub on: Objects,
     pub grantees: Vec<RoleName>,
+    /// WITH GRANT OPTION, or GRANT OPTION FOR in a REVOKE.
+    pub of_option: bool,
+    pub granted_by: Option<RoleName>,
+    pub cascade: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -238,16 +254,7 @@ impl Reader<'_> {
         gives: bool,
         objects: impl FnOnce(&mut Self) -> Result<Objects, Stop>,
     ) -> Result<Grant, Stop> {
-        let no_option = || {
-            Error::unsupported(
-                "GRANT OPTION",
-                "Only owners and superusers can grant privileges. To delegate this, make a role the owner and \
-                 grant membership in that role.",
-            )
-        };
-        if self.words(&["GRANT", "OPTION", "FOR"]) {
-            return Err(no_option().into());
-        }
+        let mut of_option = !gives && self.words(&["GRANT", "OPTION", "FOR"]);
         let privileges = self.list(Self::privilege)?;
         self.expect_word("ON")?;
         let on = objects(self)?;
@@ -256,14 +263,9 @@ impl Reader<'_> {
             reader.word("GROUP");
             reader.role_name()
         })?;
-        if self.words(&["WITH", "GRANT", "OPTION"]) {
-            return Err(no_option().into());
-        }
-        if !gives {
-            // Nothing depends on a grant.
-            self.cascade();
-        }
-        Ok(Grant { gives, privileges, on, grantees })
+        of_option |= gives && self.words(&["WITH", "GRANT", "OPTION"]);
+        let granted_by = self.words(&["GRANTED", "BY"]).then(|| self.role_name()).transpose()?;
+        Ok(Grant { gives, privileges, on, grantees, of_option, granted_by, cascade: !gives && self.cascade() })
     }
 
     fn privilege(&mut self) -> Result<(Option<Privileges>, Vec<String>), Stop> {
@@ -296,7 +298,7 @@ impl Reader<'_> {
                 Some(kind) => Objects::All(kind, schemas),
                 None => Objects::Nothing,
             })
-        } else if is_kind && self.sees_routine() {
+        } else if is_kind && self.sees_routine() && !self.sees("OPERATOR") {
             let kind = self.routine_kind();
             self.list(|reader| reader.routine_name(kind)).map(Objects::Routines)
         } else if is_kind && self.word("SCHEMA") {

@@ -178,15 +178,19 @@ system_table! {
     }
 }
 
-/// Table, owner, grantee and privilege, of what was granted on whole tables.
-fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str)> {
+/// Table, grantor, grantee, privilege and grant option, of the grants on whole tables.
+fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str, bool)> {
     sources.tables().flat_map(|table| {
         let owner = sources.owner(Some(&table.acl)).1;
         let others =
             table.acl.grants.iter().filter(move |known| known.column.is_none() && known.to.as_deref() != Some(owner));
-        let others = others.map(|known| (known.to.as_deref().unwrap_or("PUBLIC"), known.privileges));
-        let all = [(owner, ObjectKind::Table.privileges().without(table.acl.withheld))].into_iter().chain(others);
-        all.flat_map(move |(to, privileges)| privileges.names().map(move |(word, _)| (&**table, owner, to, word)))
+        let others = others.map(move |it| {
+            (it.by.as_deref().unwrap_or(owner), it.to.as_deref().unwrap_or("PUBLIC"), it.privileges, it.grantable)
+        });
+        let own = ObjectKind::Table.privileges().without(table.acl.withheld);
+        [(owner, owner, own, own)].into_iter().chain(others).flat_map(move |(by, to, privileges, grantable)| {
+            privileges.names().map(move |name| (&**table, by, to, name.0, grantable.names().any(|it| it == name)))
+        })
     })
 }
 
@@ -195,14 +199,14 @@ macro_rules! grants {
     ($name:ident = $table:literal($oid:literal)) => {
         system_table! {
             $name = "information_schema".$table($oid, PerObject(7)),
-            |sources| granted(sources), |(table, owner, to, privilege)| {
-                "grantor" "name" = owner;
+            |sources| granted(sources), |(table, by, to, privilege, is_grantable)| {
+                "grantor" "name" = by;
                 "grantee" "name" = to;
                 "table_catalog" "name" = sources.database;
                 "table_schema" "name" by SchemaName = &*table.schema.name;
                 "table_name" "name" by OwnerName = table.name.as_str();
                 "privilege_type" "varchar" = privilege;
-                "is_grantable" "varchar" = super::information_schema::yes(to == owner);
+                "is_grantable" "varchar" = super::information_schema::yes(is_grantable);
                 "with_hierarchy" "varchar" = super::information_schema::yes(privilege == "SELECT");
             }
         }

@@ -31,7 +31,7 @@ impl Editor<'_> {
             .filter(|table| table.has_storage())
             .filter(|table| named.is_empty() || named.contains(&table.id))
         {
-            if !self.rights.owns(&old.acl) && !self.rights.owns(&self.context.catalog.acl().database) {
+            if !self.rights.maintains(&old.acl) && !self.rights.owns(&self.context.catalog.acl().database) {
                 if !named.is_empty() {
                     self.notice(
                         "00000",

@@ -1,9 +1,7 @@
-//! Who may change the catalog, and the statements that change that: GRANT, REVOKE, owners.
-
-use quorate_levels::Feature;
+//! The privileges that DDL needs, the privileges of new objects, and changes of owners.
 
 use super::Editor;
-use crate::catalog::{Acl, DatabaseAcl, Description, Granted, Object, Schema, SchemaName, Table};
+use crate::catalog::{Acl, DatabaseAcl, Description, Object, Schema, SchemaName, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{Change, CommentTarget, RelationKind, TriggerAction};
@@ -11,7 +9,7 @@ use crate::parse::privileges::{Grant, ObjectKind, Objects, Owned, Privileges};
 use crate::parse::roles::RoleName;
 
 /// Changes the default privileges of one owner for one kind of object.
-fn edit_default(
+pub(super) fn edit_default(
     defaults: &mut Vec<(ObjectKind, Acl)>,
     kind: ObjectKind,
     owner: &Option<String>,
@@ -30,6 +28,10 @@ impl Editor<'_> {
     /// Before anything is done. What is missing is left to the statement to complain of; what it reaches by way of others is checked there.
     pub(super) fn authorize(&self, change: &Change) -> Result<(), Error> {
         let owns = |name: &TableName| self.find(name).map_or(Ok(()), |found| self.require_owner(found, &name.name));
+        let maintains = |name: &TableName| {
+            let acl = self.find(name).ok().and_then(|(_, id)| self.context.catalog.acl_of(id));
+            if acl.is_some_and(|acl| self.rights.maintains(acl)) { Ok(()) } else { owns(name) }
+        };
         match change {
             Change::Trigger { table, action: TriggerAction::Create(_), .. } => {
                 let table = self.find(table).ok().and_then(|(_, id)| self.context.catalog.table_by_id(id));
@@ -51,11 +53,9 @@ impl Editor<'_> {
                 _,
             )
             | Change::Policy { table: name, .. }
-            | Change::Trigger { table: name, .. }
-            | Change::Refresh { name, .. }
-            | Change::Reindex(name) => owns(name),
-            Change::Hint { table, .. } => table.iter().try_for_each(owns),
-            Change::Grant(Grant { on: Objects::Relations(names), .. }) => names.iter().try_for_each(owns),
+            | Change::Trigger { table: name, .. } => owns(name),
+            Change::Refresh { name, .. } | Change::Reindex(name) => maintains(name),
+            Change::Hint { table, .. } => table.iter().try_for_each(maintains),
             // The owner of a schema may drop everything in it.
             Change::Drop { names, .. } => names.iter().filter(|name| !self.owns_schema_of(name)).try_for_each(owns),
             // These check each object when they look it up.
@@ -73,15 +73,15 @@ impl Editor<'_> {
             | Change::Comment(CommentTarget::Routine(_), _)
             | Change::Grant(Grant { on: Objects::Routines(_) | Objects::AllRoutines(..), .. })
             | Change::Comment(CommentTarget::Schema(_) | CommentTarget::Type(_) | CommentTarget::Extension(_), _)
-            | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. }) => Ok(()),
-            Change::Grant(Grant { on: Objects::Database(name), .. }) | Change::Owner(Owned::Database(name), _) => {
+            | Change::Grant(Grant {
+                on:
+                    Objects::Nothing | Objects::Schemas(_) | Objects::Types(_) | Objects::Relations(_) | Objects::All(..),
+                ..
+            }) => Ok(()),
+            Change::Grant(Grant { on: Objects::Database(name), .. }) => self.context.require_own_database(name),
+            Change::Owner(Owned::Database(name), _) => {
                 self.context.require_own_database(name)?;
                 self.rights.require_owner(&self.context.catalog.acl().database, "database", name)
-            }
-            Change::Grant(Grant { on: Objects::All(kind, schemas), .. }) => {
-                self.all_of(*kind, schemas)?.into_iter().try_for_each(|found| {
-                    self.require_owner(found, &self.context.catalog.relation_name(found.1).unwrap_or_default())
-                })
             }
             Change::Grant(Grant { on: Objects::Future(_, roles, _), .. })
             | Change::Owner(Owned::By(roles), _)
@@ -132,7 +132,7 @@ impl Editor<'_> {
     }
 
     /// ALL TABLES or ALL SEQUENCES IN SCHEMA.
-    fn all_of(&self, kind: ObjectKind, schemas: &[String]) -> Result<Vec<(RelationKind, u32)>, Error> {
+    pub(super) fn all_of(&self, kind: ObjectKind, schemas: &[String]) -> Result<Vec<(RelationKind, u32)>, Error> {
         let relation = if kind == ObjectKind::Table { RelationKind::Table } else { RelationKind::Sequence };
         let mut all = Vec::new();
         for name in schemas {
@@ -180,106 +180,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// What a statement says about one object.
-    fn granted(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<Granted>, Error> {
-        let mut all = Vec::new();
-        for grantee in &grant.grantees {
-            let to = match grantee {
-                RoleName::Public => None,
-                // They have everything anyway, and dumps name them.
-                role if self.rights.name(role) == self.rights.first_superuser() => continue,
-                // What a role has left behind in a database can be taken away.
-                role if !grant.gives => Some(self.rights.name(role).to_owned()),
-                role => Some(self.rights.existing(role)?),
-            };
-            for (written, columns) in &grant.privileges {
-                if columns.is_empty() {
-                    all.push(Granted { to: to.clone(), column: None, privileges: kind.admit(*written)? });
-                }
-                for name in columns {
-                    let only_tables = || {
-                        Error::new(
-                            SqlState::INVALID_GRANT_OPERATION,
-                            "column privileges are only valid for explicitly named tables",
-                        )
-                    };
-                    let table = table.ok_or_else(only_tables)?;
-                    let column = Some(table.columns[table.find_column(name)?].id);
-                    all.push(Granted { to: to.clone(), column, privileges: ObjectKind::Column.admit(*written)? });
-                }
-            }
-        }
-        Ok(all)
-    }
-
-    /// GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
-    pub(super) fn grant(&mut self, grant: &Grant) -> Result<(), Error> {
-        let apply = |acl: &mut Acl, all: &[Granted]| {
-            all.iter().for_each(|one| if grant.gives { acl.grant(one.clone()) } else { acl.revoke(one) });
-        };
-        let relations = match &grant.on {
-            Objects::Relations(names) => names.iter().map(|name| self.find(name)).collect::<Result<_, _>>()?,
-            Objects::All(kind, schemas) => self.all_of(*kind, schemas)?,
-            Objects::Nothing => Vec::new(),
-            Objects::Schemas(names) => {
-                let all = self.granted(grant, ObjectKind::Schema, None)?;
-                return names
-                    .iter()
-                    .try_for_each(|name| self.edit_acl(self.own_schema(name)?.id, |acl| apply(acl, &all)));
-            }
-            Objects::Types(names) => {
-                let all = self.granted(grant, ObjectKind::Type, None)?;
-                return names
-                    .iter()
-                    .try_for_each(|name| self.edit_acl(self.own_type(name)?.shape.id, |acl| apply(acl, &all)));
-            }
-            Objects::Routines(names) => {
-                let all = self.granted(grant, ObjectKind::Function, None)?;
-                return names
-                    .iter()
-                    .try_for_each(|name| self.edit_acl(self.own_routine(name)?.id, |acl| apply(acl, &all)));
-            }
-            Objects::AllRoutines(kind, schemas) => {
-                let (all, ids) =
-                    (self.granted(grant, ObjectKind::Function, None)?, self.own_routines_in(*kind, schemas)?);
-                return ids.into_iter().try_for_each(|id| self.edit_acl(id, |acl| apply(acl, &all)));
-            }
-            Objects::Database(_) => {
-                let all = self.granted(grant, ObjectKind::Database, None)?;
-                return self.edit_database(|acl| apply(&mut acl.database, &all));
-            }
-            // Earlier releases accept this, and have no schemas for it to apply to.
-            Objects::Future(ObjectKind::Schema | ObjectKind::Function, ..) if !self.has_descriptors() => Vec::new(),
-            Objects::Future(kind, owners, schemas) => {
-                let all = self.granted(grant, *kind, None)?;
-                let mut owners =
-                    owners.iter().map(|owner| self.rights.as_owner(owner)).collect::<Result<Vec<_>, _>>()?;
-                // Those of the open grid hold for every superuser.
-                let is_superuser = |owner: &String| self.rights.of(owner).is_ok_and(|rights| rights.is_superuser);
-                if !grant.gives && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
-                    owners.push(None);
-                }
-                return self.edit_defaults(schemas, *kind, grant.gives, |defaults| {
-                    owners.iter().for_each(|owner| {
-                        edit_default(defaults, *kind, owner, schemas.is_empty(), |acl| apply(acl, &all))
-                    });
-                });
-            }
-        };
-        for (kind, id) in relations {
-            let kind = if kind == RelationKind::Sequence { ObjectKind::Sequence } else { ObjectKind::Table };
-            let all = self.granted(grant, kind, self.context.catalog.table_by_id(id).map(|table| &**table))?;
-            let applies_to_owner = self.context.database.feature_level() >= Feature::WithheldPrivileges.level();
-            self.edit_acl(id, |acl| {
-                apply(acl, &all);
-                all.iter().filter(|_| applies_to_owner).for_each(|one| acl.change_own(one, grant.gives));
-            })?;
-        }
-        Ok(())
-    }
-
     /// Changes the default privileges in these schemas, or those of the database if none is named.
-    fn edit_defaults(
+    pub(super) fn edit_defaults(
         &mut self,
         schemas: &[String],
         kind: ObjectKind,

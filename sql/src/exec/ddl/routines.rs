@@ -132,8 +132,8 @@ impl Editor<'_> {
         self.require_routine_owner(&routine).map(|()| routine)
     }
 
-    /// ALL FUNCTIONS, PROCEDURES or ROUTINES IN SCHEMA. The user must own them.
-    pub(super) fn own_routines_in(&self, kind: Option<RoutineKind>, schemas: &[String]) -> Result<Vec<u32>, Error> {
+    /// ALL FUNCTIONS, PROCEDURES or ROUTINES IN SCHEMA.
+    pub(super) fn routines_in(&self, kind: Option<RoutineKind>, schemas: &[String]) -> Result<Vec<u32>, Error> {
         let mut ids = Vec::new();
         for name in schemas {
             let schema = self.find_schema(name)?;
@@ -142,7 +142,6 @@ impl Editor<'_> {
                 if let Object::Routine(routine) = object
                     && routine.kind.is_named_by(kind)
                 {
-                    self.require_routine_owner(routine)?;
                     ids.push(routine.id);
                 }
             }

@@ -181,6 +181,8 @@ fn acl_message(acl: &Acl) -> messages::Acl {
         to: granted.to.clone(),
         column: granted.column.map(narrow),
         privileges: pack(&granted.privileges),
+        grantable: (!granted.grantable.is_empty()).then(|| pack(&granted.grantable)),
+        by: granted.by.clone(),
     };
     let withheld = (!acl.withheld.is_empty()).then(|| pack(&acl.withheld));
     messages::Acl { owner: acl.owner.clone(), grants: acl.grants.iter().map(grant).collect(), withheld }
@@ -188,8 +190,15 @@ fn acl_message(acl: &Acl) -> messages::Acl {
 
 fn read_acl(stored: Option<messages::Acl>) -> Result<Acl, Error> {
     let messages::Acl { owner, grants, withheld } = stored.unwrap_or_default();
-    let grants = read_all(grants, |messages::Grant { to, column, privileges }| {
-        Ok(Granted { to, column: column.map(|column| column as usize), privileges: unpack(&privileges)? })
+    let grants = read_all(grants, |messages::Grant { to, column, privileges, grantable, by }| {
+        let grantable = grantable.map(|packed| unpack(&packed)).transpose()?.unwrap_or_default();
+        Ok(Granted {
+            to,
+            column: column.map(|column| column as usize),
+            privileges: unpack(&privileges)?,
+            grantable,
+            by,
+        })
     })?;
     Ok(Acl { owner, grants, withheld: withheld.map(|packed| unpack(&packed)).transpose()?.unwrap_or_default() })
 }

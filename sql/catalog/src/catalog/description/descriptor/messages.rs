@@ -90,6 +90,11 @@ pub(super) struct Grant {
     pub column: Option<u32>,
     #[prost(bytes = "vec", tag = "3")]
     pub privileges: Vec<u8>,
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub grantable: Option<Vec<u8>>,
+    /// Absent for the owner.
+    #[prost(string, optional, tag = "5")]
+    pub by: Option<String>,
 }
 
 /// A comment on the part with this kind and id.

@@ -28,7 +28,13 @@ fn semantics(rng: &mut StdRng) -> Semantics {
 
 fn acl(rng: &mut StdRng) -> Acl {
     let column = rng.random_bool(0.5).then_some(0);
-    let grants = vec![Granted { to: optional_text(rng), column, privileges: Privileges::SELECT | Privileges::USAGE }];
+    let grants = vec![Granted {
+        to: optional_text(rng),
+        by: optional_text(rng),
+        grantable: Privileges::SELECT,
+        column,
+        privileges: Privileges::SELECT | Privileges::USAGE,
+    }];
     let withheld = grants.first().map(|first: &Granted| first.privileges).unwrap_or_default();
     Acl { owner: optional_text(rng), grants, withheld }
 }

@@ -1,0 +1,203 @@
+//! GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
+//!
+//! An owner, a member of it and a superuser act as the owner. Any other role passes on, and takes back, only the
+//! privileges for which it has a grant option.
+
+use quorate_levels::Feature;
+
+use super::Editor;
+use super::privileges::edit_default;
+use crate::answer::Notice;
+use crate::catalog::{Acl, Granted, Rights, Table};
+use crate::error::{Error, SqlState};
+use crate::parse::ddl::RelationKind;
+use crate::parse::privileges::{Grant, ObjectKind, Objects, Privileges};
+use crate::parse::roles::RoleName;
+
+fn invalid_grant(message: &str) -> Error {
+    Error::new(SqlState::INVALID_GRANT_OPERATION, message)
+}
+
+/// Applies the `changes` of a statement. Before `has_withheld`, an owner keeps all its privileges.
+fn apply(acl: &mut Acl, grant: &Grant, changes: &[Granted], has_withheld: bool) {
+    for change in changes {
+        if grant.gives {
+            acl.grant(change.clone());
+        } else {
+            acl.revoke(change);
+        }
+        if has_withheld {
+            acl.change_own(change, grant.gives);
+        }
+    }
+}
+
+impl Editor<'_> {
+    /// The changes that a statement asks for on one object, as the owner would make them.
+    fn requested(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<Granted>, Error> {
+        let mut all = Vec::new();
+        for grantee in &grant.grantees {
+            let to = match grantee {
+                RoleName::Public if grant.gives && grant.of_option => {
+                    return Err(invalid_grant("grant options can only be granted to roles"));
+                }
+                RoleName::Public => None,
+                // They have everything anyway, and dumps name them.
+                role if self.rights.name(role) == self.rights.first_superuser() => continue,
+                // A dropped role may have left privileges behind.
+                role if !grant.gives => Some(self.rights.name(role).to_owned()),
+                role => Some(self.rights.existing(role)?),
+            };
+            let mut add = |column, privileges| {
+                let grantable = if grant.of_option { privileges } else { Privileges::default() };
+                let privileges = if grant.of_option && !grant.gives { Privileges::default() } else { privileges };
+                all.push(Granted { to: to.clone(), column, privileges, grantable, by: None });
+            };
+            for (written, columns) in &grant.privileges {
+                if columns.is_empty() {
+                    add(None, kind.admit(written.or((!grant.gives).then(|| kind.valid_privileges())))?);
+                }
+                for name in columns {
+                    let only_tables = || invalid_grant("column privileges are only valid for explicitly named tables");
+                    let table = table.ok_or_else(only_tables)?;
+                    add(Some(table.columns[table.find_column(name)?].id), ObjectKind::Column.admit(*written)?);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Cuts `changes` down to the grant options of a user who does not own the object, and warns of the rest.
+    fn restrict_to_options(
+        &mut self,
+        grant: &Grant,
+        (acl, kind, name): (&Acl, ObjectKind, &str),
+        changes: &mut Vec<Granted>,
+    ) -> Result<(), Error> {
+        let rights = self.rights.clone();
+        let wanted = |change: &Granted| change.privileges | change.grantable;
+        let count = |role: &&String| -> usize {
+            changes.iter().map(|it| acl.grantable_by(role, it.column).among(wanted(it)).names().count()).sum()
+        };
+        // Among equals the last wins, which is the user itself.
+        let grantor = rights.inherited.iter().chain([&rights.user]).max_by_key(count).unwrap_or(&rights.user).clone();
+        let mut is_partial = false;
+        for change in changes.iter_mut() {
+            let allowed = acl.grantable_by(&grantor, change.column);
+            is_partial |= !wanted(change).without(allowed).is_empty();
+            (change.privileges, change.grantable) = (change.privileges.among(allowed), change.grantable.among(allowed));
+            change.by = Some(grantor.clone());
+        }
+        changes.retain(|change| !wanted(change).is_empty());
+        if changes.is_empty() && !rights.has(acl, kind.valid_privileges(), |_| true) {
+            return Err(Rights::refusal(kind, name));
+        }
+        let is_all = grant.privileges.iter().all(|(written, _)| written.is_none());
+        if changes.is_empty() || (is_partial && !is_all) {
+            let (code, verb) = if grant.gives { ("01007", "were granted") } else { ("01006", "could be revoked") };
+            let message =
+                format!("{} privileges {verb} for \"{name}\"", if changes.is_empty() { "no" } else { "not all" });
+            self.notices.push(Notice { severity: "WARNING", code, message: message.into(), hint: None });
+        }
+        Ok(())
+    }
+
+    /// The privileges on one object after the statement.
+    fn changed_acl(
+        &mut self,
+        grant: &Grant,
+        object: (&Acl, ObjectKind, &str),
+        table: Option<&Table>,
+    ) -> Result<Acl, Error> {
+        let (mut acl, mut changes) = (object.0.clone(), self.requested(grant, object.1, table)?);
+        if !self.rights.owns(&acl) {
+            self.restrict_to_options(grant, object, &mut changes)?;
+        }
+        apply(&mut acl, grant, &changes, self.allows(Feature::WithheldPrivileges));
+        if acl.drop_unsupported() && !grant.cascade {
+            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+                .with_hint("Use CASCADE to revoke them too."));
+        }
+        Ok(acl)
+    }
+
+    pub(super) fn grant(&mut self, grant: &Grant) -> Result<(), Error> {
+        if grant.granted_by.as_ref().is_some_and(|role| self.rights.name(role) != self.rights.user) {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
+        }
+        let names_maintain =
+            grant.privileges.iter().any(|(it, _)| it.is_some_and(|it| it.has_any(Privileges::MAINTAIN)));
+        if grant.gives && (grant.of_option || names_maintain) {
+            self.require_level(
+                Feature::GrantOptions.level(),
+                if grant.of_option { "GRANT OPTION" } else { "MAINTAIN" },
+            )?;
+        }
+        let of_relation = |(kind, id): (RelationKind, u32)| {
+            (if kind == RelationKind::Sequence { ObjectKind::Sequence } else { ObjectKind::Table }, id)
+        };
+        let objects: Result<Vec<(ObjectKind, u32)>, Error> = match &grant.on {
+            Objects::Relations(names) => names.iter().map(|name| self.find(name).map(of_relation)).collect(),
+            Objects::All(kind, schemas) => Ok(self.all_of(*kind, schemas)?.into_iter().map(of_relation).collect()),
+            Objects::Nothing => Ok(Vec::new()),
+            Objects::Schemas(names) => {
+                names.iter().map(|name| Ok((ObjectKind::Schema, self.find_schema(name)?.id))).collect()
+            }
+            Objects::Types(names) => {
+                names.iter().map(|name| Ok((ObjectKind::Type, self.find_type(name)?.shape.id))).collect()
+            }
+            Objects::Routines(names) => {
+                names.iter().map(|name| Ok((ObjectKind::Function, self.find_routine(name)?.id))).collect()
+            }
+            Objects::AllRoutines(kind, schemas) => {
+                Ok(self.routines_in(*kind, schemas)?.into_iter().map(|id| (ObjectKind::Function, id)).collect())
+            }
+            Objects::Database(name) => {
+                let acl =
+                    self.changed_acl(grant, (&self.catalog().acl().database, ObjectKind::Database, name), None)?;
+                return self.edit_database(|all| all.database = acl);
+            }
+            Objects::Future(kind, owners, schemas) => return self.grant_by_default(grant, *kind, owners, schemas),
+        };
+        for (kind, id) in objects? {
+            let catalog = self.catalog();
+            let Some(object) = catalog.object(id) else {
+                let message = "an index has no owner or privileges of its own; change those of its table";
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            };
+            let table = catalog.table_by_id(id).map(|table| &**table);
+            let new = self.changed_acl(grant, (object.acl(), kind, object.name()), table)?;
+            self.edit_acl(id, |acl| *acl = new)?;
+        }
+        Ok(())
+    }
+
+    fn grant_by_default(
+        &mut self,
+        grant: &Grant,
+        kind: ObjectKind,
+        owners: &[RoleName],
+        schemas: &[String],
+    ) -> Result<(), Error> {
+        // Earlier releases accept this, and have no schemas for it to apply to.
+        if matches!(kind, ObjectKind::Schema | ObjectKind::Function) && !self.has_descriptors() {
+            return Ok(());
+        }
+        let changes = self.requested(grant, kind, None)?;
+        let mut owners = owners.iter().map(|owner| self.rights.as_owner(owner)).collect::<Result<Vec<_>, _>>()?;
+        // The defaults of the open grid hold for every superuser.
+        let is_superuser = |owner: &String| self.rights.of(owner).is_ok_and(|rights| rights.is_superuser);
+        if !grant.gives && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
+            owners.push(None);
+        }
+        // The defaults of a schema only add privileges.
+        let has_withheld = schemas.is_empty() && self.allows(Feature::WithheldPrivileges);
+        self.edit_defaults(schemas, kind, grant.gives, |defaults| {
+            for owner in &owners {
+                edit_default(defaults, kind, owner, schemas.is_empty(), |acl| {
+                    apply(acl, grant, &changes, has_withheld)
+                });
+            }
+        })
+    }
+}
