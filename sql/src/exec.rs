@@ -37,6 +37,7 @@ mod pushdown;
 mod reader;
 mod referenced_partitions;
 mod referential_actions;
+pub(crate) mod roles;
 pub(crate) mod routines;
 mod row_limits;
 mod row_writer;

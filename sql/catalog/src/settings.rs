@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::catalog::StagedRoles;
 use crate::error::{Error, SqlState};
 use crate::format::{Charset, FormatSettings};
 use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
@@ -98,6 +99,8 @@ struct Values {
     strict_locks: bool,
     create_epoch_at_commit: bool,
     durable_commit: bool,
+    /// The changes of roles that the transaction has made. Kept here, they follow its savepoints and retries.
+    staged_roles: Option<Arc<StagedRoles>>,
     /// `session_authorization`, once it has been set.
     authorization: Option<String>,
     /// Copies from `texts` of the two settings that every statement reads. See [`Values::derive_role_and_path`].
@@ -135,6 +138,11 @@ impl View {
     /// The text of `search_path`.
     pub fn search_path(&self) -> &str {
         self.0.search_path.as_deref().unwrap_or(DEFAULT_SEARCH_PATH)
+    }
+
+    /// The changes of roles that wait for the commit.
+    pub fn staged_roles(&self) -> Option<&Arc<StagedRoles>> {
+        self.0.staged_roles.as_ref()
     }
 
     /// What SET ROLE has chosen.
@@ -285,6 +293,14 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Replaces the changes of roles that wait for the commit.
+    pub fn stage_roles(&mut self, staged: StagedRoles) {
+        let staged = Some(Arc::new(staged));
+        [&mut self.pending, &mut self.current]
+            .into_iter()
+            .for_each(|values| Arc::make_mut(values).staged_roles.clone_from(&staged));
+    }
+
     /// Settings of a new session of `user`, with those of its startup message.
     ///
     /// # Errors
@@ -386,6 +402,7 @@ impl Settings {
                     }
                     new.texts.remove("role");
                     new.texts.extend(old.texts.get("role").map(|role| ("role".to_owned(), role.clone())));
+                    new.staged_roles.clone_from(&old.staged_roles);
                     new.derive_role_and_path();
                 }
                 (self.current, self.pending) = (Arc::new(values), Arc::new(pending));
@@ -513,6 +530,9 @@ impl Settings {
 
     /// Ends the transaction's settings: SET LOCAL always, SET if it was rolled back.
     pub fn end_transaction(&mut self, committed: bool) {
+        if self.pending.staged_roles.is_some() {
+            Arc::make_mut(&mut self.pending).staged_roles = None;
+        }
         if committed {
             self.committed = self.pending.clone();
         } else {

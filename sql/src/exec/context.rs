@@ -189,7 +189,12 @@ impl Identity {
 
     /// The same under the session authorization and role in `settings`.
     pub(crate) fn current_rights(&self, database: &dyn Database, settings: &View) -> Result<Arc<Rights>, Error> {
-        self.rights_as(database, settings.authorization(), settings.role())
+        let Some(staged) = settings.staged_roles() else {
+            return self.rights_as(database, settings.authorization(), settings.role());
+        };
+        let rights =
+            Rights::of_session(Arc::new(staged.over(&database.roles())), &self.user, self.proved.get().copied(), None)?;
+        Ok(Arc::new(rights.with_authorization(settings.authorization())?.with_role(settings.role())?))
     }
 
     fn rights_as(&self, database: &dyn Database, user: Option<&str>, role: Option<&str>) -> Result<Arc<Rights>, Error> {

@@ -109,7 +109,13 @@ fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, E
     // Only key columns can be hashed, and this statement has no other way to declare a key.
     if let Some(DistributeBy::Hash(columns)) = &create.distribute_by {
         let rule = Rule::PrimaryKey { columns: columns.clone(), include: Vec::new() };
-        plain.constraints.push(ConstraintDefinition { name: None, rule, timing: Timing::NotDeferrable, valid: true });
+        plain.constraints.push(ConstraintDefinition {
+            name: None,
+            rule,
+            timing: Timing::NotDeferrable,
+            valid: true,
+            is_private: false,
+        });
     }
     Ok(plain)
 }

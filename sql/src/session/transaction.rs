@@ -11,6 +11,7 @@ use crate::answer::{CommandTag, Notice};
 use crate::cancel::{Deadline, interruptible};
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
+use crate::exec::roles;
 use crate::exec::routines::TopLevel;
 use crate::parse::{Statement, TransactionModes};
 use crate::settings::Settings;
@@ -137,6 +138,13 @@ impl Session {
             self.roll_back().await;
             return Err(error);
         }
+        let staged = self.settings.view().staged_roles().cloned();
+        if let Some(staged) = &staged
+            && let Err(error) = Box::pin(roles::store(staged, &*self.database, &self.identity.user)).await
+        {
+            self.roll_back().await;
+            return Err(error);
+        }
         let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
         let wants_epoch = self.wants_epoch || (has_written && self.settings.create_epoch_at_commit());
         let is_to_stay = wants_epoch || (has_written && self.settings.durable_commit());
@@ -148,6 +156,11 @@ impl Session {
             Some(open) => open.transaction.commit().await,
             None => Ok(()),
         };
+        if let (Some(staged), Err(error)) = (&staged, &result)
+            && error.code.as_str() != "40003"
+        {
+            Box::pin(self.undo_roles(staged)).await;
+        }
         if was_open {
             self.count_transaction(result.is_ok());
         }

@@ -174,6 +174,11 @@ impl Rights {
         }
     }
 
+    /// The same user's rights in another state of the roles.
+    pub fn seeing(&self, roles: Arc<Roles>) -> Rights {
+        Rights { is_superuser: self.is_superuser, ..Rights::new(roles, &self.user, &self.session_user) }
+    }
+
     /// Whether no policy applies to it.
     pub fn bypasses_row_security(&self) -> bool {
         self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.bypasses_row_security)

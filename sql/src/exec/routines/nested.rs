@@ -333,6 +333,9 @@ impl Invocation<'_> {
         if let Some(outcome) = utility.map(|statement| self.run_for_session(statement)).transpose()?.flatten() {
             return Ok(outcome);
         }
+        if let Some(Statement::Role(statement)) = utility {
+            return Box::pin(self.change_roles(statement)).await;
+        }
         let rows = match wanted {
             Wanted::First(limit) => Some(limit as u64),
             Wanted::Prefetch if is_fetched_lazily(&plan) => Some(FIRST_FETCH_ROWS as u64),

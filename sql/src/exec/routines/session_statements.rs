@@ -6,6 +6,7 @@ use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::ddl_scope::creates_temporary;
 use crate::exec::statement::Outcome;
+use crate::parse::RoleStatement;
 use crate::parse::ddl::Change;
 use crate::parse::{Parsed, SetScope, SetValue, Statement};
 use crate::physical::statement::Body;
@@ -20,6 +21,7 @@ pub(super) fn command(plan: &Plan) -> &'static str {
         Body::Utility(statement) => match &**statement {
             Statement::Ddl(ddl) => ddl.tag,
             Statement::SetDefault(set) => set.tag,
+            Statement::Role(statement) => statement.tag,
             Statement::SetConstraints { .. } => "SET CONSTRAINTS",
             Statement::Reset(_) => "RESET",
             Statement::Show(_) => "SHOW",
@@ -44,7 +46,7 @@ fn needs_own_transaction(command: &str) -> Error {
 /// Whether the statement itself writes or locks, unlike SET or CALL.
 fn changes_or_locks_data(plan: &Plan) -> bool {
     let is_change = matches!(&plan.body, Body::Utility(it)
-        if matches!(**it, Statement::Ddl(_) | Statement::SetDefault(_) | Statement::Lock(_)));
+        if matches!(**it, Statement::Ddl(_) | Statement::SetDefault(_) | Statement::Lock(_) | Statement::Role(_)));
     is_change || plan.effects.writers > 0 || plan.effects.locks
 }
 
@@ -58,7 +60,7 @@ impl Invocation<'_> {
             }
             Statement::Ddl(ddl) if ddl.tag == "VACUUM" => return Err(needs_own_transaction(ddl.tag)),
             Statement::Vacuum(_) => return Err(needs_own_transaction("VACUUM")),
-            Statement::Role(statement) => return Err(needs_own_transaction(statement.tag)),
+
             Statement::Database(_) => return Err(needs_own_transaction("a statement that manages databases")),
             Statement::CreateEpoch => return Err(needs_own_transaction("epoch_create()")),
             Statement::Ddl(ddl) if self.context.nesting.within_ddl => {
@@ -112,6 +114,28 @@ impl Invocation<'_> {
             context.remembered.set_has_temporary();
         }
         Ok(())
+    }
+
+    /// Adds a statement's changes of roles to those that wait for the commit.
+    pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> Result<Outcome, Error> {
+        if self.context.nesting.shares_snapshot {
+            let message = format!("{} is not allowed in a non-volatile function", statement.tag);
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let (staged, notices) = crate::exec::roles::stage(statement, &self.context).await?;
+        self.context.change_settings(|settings| {
+            settings.stage_roles(staged);
+            Ok(())
+        })?;
+        self.refresh();
+        if let Some(definer) = &self.context.nesting.definer
+            && let Some(staged) = self.context.settings.staged_roles()
+        {
+            let rights = definer.seeing(staged.over(&self.context.database.roles()).into());
+            self.context.nesting.definer = Some(rights.into());
+        }
+        notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
+        Ok(Outcome::Done(CommandTag::plain(statement.tag)))
     }
 
     /// Runs a statement that concerns only the session; `None` for all others.

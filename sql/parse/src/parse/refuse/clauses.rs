@@ -12,7 +12,6 @@ use crate::parse::{Positions, is_word};
 /// Kinds of object that do not exist here, as they follow CREATE, ALTER or DROP. Longer names come first.
 const OBJECT_KINDS: &[&str] = &[
     "ACCESS METHOD",
-    "AGGREGATE",
     "CAST",
     "COLLATION",
     "CONVERSION",
@@ -24,7 +23,6 @@ const OBJECT_KINDS: &[&str] = &[
     "LARGE OBJECT",
     "OPERATOR CLASS",
     "OPERATOR FAMILY",
-    "OPERATOR",
     "PROCEDURAL LANGUAGE",
     "PUBLICATION",
     "RULE",
@@ -53,7 +51,6 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("^ REPEATABLE ( _ _", "TABLESAMPLE", "Use WHERE random() < fraction."),
     ("TABLE name ^ OF", "CREATE TABLE … OF type", "List the columns."),
     ("TABLE IF NOT EXISTS name ^ OF", "CREATE TABLE … OF type", "List the columns."),
-    ("$ ALTER TABLE name ^ *", "ALTER TABLE with *", "Omit the *, which is the default."),
     ("$ ALTER INDEX name ^ ALTER", "ALTER INDEX … ALTER COLUMN", NO_HINT),
     ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
     ("^ ALL IN TABLESPACE", "ALL IN TABLESPACE", NO_HINT),

@@ -75,7 +75,8 @@ impl Editor<'_> {
         for check in source.checks.iter().filter(|_| like.included.contains(&LikeOption::Constraints)) {
             let (name, rule) = (Some(check.name.clone()), Rule::Check(self.as_written(&check.expression)));
             let timing = Timing::NotDeferrable;
-            self.add_constraint(id, &ConstraintDefinition { name, rule, timing, valid: true }).await?;
+            self.add_constraint(id, &ConstraintDefinition { name, rule, timing, valid: true, is_private: false })
+                .await?;
             let copy = self.table(id).find_constraint(&check.name)?.id();
             copies.push((Part::Constraint(check.id), Part::Constraint(copy)));
         }
@@ -134,6 +135,10 @@ impl Editor<'_> {
                 return self.add_index(table, copy).await;
             }
         };
-        self.add_constraint(id, &ConstraintDefinition { name: None, rule, timing: index.timing, valid: true }).await
+        self.add_constraint(
+            id,
+            &ConstraintDefinition { name: None, rule, timing: index.timing, valid: true, is_private: false },
+        )
+        .await
     }
 }
