@@ -495,6 +495,14 @@ pub trait Transaction: Send {
     async fn commit(self: Box<Self>) -> Result<(), Error>;
     /// Rolls back.
     async fn rollback(self: Box<Self>);
+
+    /// Continues as `next`, and returns the transaction that it was. Only a session's wrapper can do this.
+    ///
+    /// # Errors
+    /// XX000 for any other.
+    fn replace(&mut self, _next: Box<dyn Transaction>) -> Result<Box<dyn Transaction>, Error> {
+        Err(Error::internal("this transaction cannot be replaced"))
+    }
     /// The age to hand to [`TransactionOptions::age_of`] when this transaction is repeated.
     fn age(&self) -> u64;
 }

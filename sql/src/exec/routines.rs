@@ -1,7 +1,7 @@
 //! Runs user-defined routines, DO and CALL.
 //!
 //! A routine runs in its caller's transaction, inside an [`Invocation`]. The languages interpret its body, and hand
-//! each SQL statement back to the invocation. Commit and retry stay with the top-level statement.
+//! each SQL statement back to the invocation. Retries stay with the top-level statement.
 
 mod cursors;
 mod fewer_yields;
@@ -13,6 +13,7 @@ mod read_points;
 mod session_statements;
 mod sql_body;
 mod state;
+mod transaction_control;
 pub(super) mod trigger_call;
 
 use std::pin::{Pin, pin};
@@ -28,6 +29,7 @@ pub(crate) use nested::{Executed, NestedRows, NestedStatement};
 pub(crate) use no_tables::NoTables;
 pub(crate) use read_points::ReadPoint;
 pub(crate) use state::{Nesting, RoutineState, TopLevel};
+pub(crate) use transaction_control::TransactionChain;
 
 use fewer_yields::with_fewer_yields;
 

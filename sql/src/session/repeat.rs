@@ -61,7 +61,7 @@ pub(super) async fn repeatably(
         // Until an upgrade is finalised the transaction is serializable, whatever it is called.
         let has_lost = has_lost && again.database.require("READ COMMITTED").is_ok();
         let may_repeat = wanted.is_some() || (has_lost && attempt < ATTEMPTS_MAX);
-        if !may_repeat || open.transaction.rollback_to(savepoint).await.is_err() {
+        if !may_repeat || again.has_committed() || open.transaction.rollback_to(savepoint).await.is_err() {
             return Err(error);
         }
         remembered.deferred().restore(&marks.0);

@@ -21,6 +21,7 @@ use crate::catalog::Catalog;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
+use crate::exec::routines::TransactionChain;
 use crate::exec::routines::{Nesting, TopLevel};
 use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
 use crate::exec::{Run, StatementContext};
@@ -75,6 +76,8 @@ pub(super) struct Surroundings {
     pub(super) remembered: Arc<Remembered>,
     /// The statements that are pipelined behind it.
     following: Option<Arc<[PipelinedStatement]>>,
+    /// Set for a CALL or DO that may end its transaction.
+    chain: Option<Arc<TransactionChain>>,
 }
 
 impl Surroundings {
@@ -83,6 +86,11 @@ impl Surroundings {
         let is_lazy = self.is_cursor && plan.effects.has_effects_per_row();
         let start = if is_lazy { Start::Lazily(Some(1)) } else { Start::Holding(hold) };
         Mode { alone: self.alone, repeated: self.repeated, start }
+    }
+
+    /// Whether a routine has committed a part of the statement, which then cannot be retried.
+    pub(super) fn has_committed(&self) -> bool {
+        self.chain.as_ref().is_some_and(|chain| chain.has_committed())
     }
 
     pub(super) fn statement_options(&self) -> StatementOptions {
@@ -106,7 +114,12 @@ impl Surroundings {
             format,
             settings: self.settings.clone(),
             top_level: Arc::new(TopLevel::new(self.settings_mark.clone())),
-            nesting: Nesting { reads_past: self.in_past, below_savepoint: self.has_savepoint, ..Nesting::default() },
+            nesting: Nesting {
+                reads_past: self.in_past,
+                below_savepoint: self.has_savepoint,
+                chain: self.chain.clone(),
+                ..Nesting::default()
+            },
             identity: self.identity.clone(),
             catalog: catalog.clone(),
             read_only: self.read_only,
@@ -143,6 +156,7 @@ impl Session {
             repeated: false,
             savepoint: self.savepoints_made(),
             following: self.following.clone(),
+            chain: None,
             remembered: self.remembered.clone(),
         }
     }
@@ -286,6 +300,11 @@ impl Session {
         self.remembered.routines.next_savepoint();
         let checkpoint = self.remembered.routines.checkpoint();
         let mut surroundings = Surroundings { commits, alone, is_cursor: hold == 0, ..self.surroundings() };
+        if alone && !self.several && matches!(*compiled.parsed.statement, Statement::Call(_) | Statement::Do(_)) {
+            let chain =
+                TransactionChain::new(self.transaction_id.clone(), surroundings.savepoint, self.settings.mark());
+            surroundings.chain = Some(Arc::new(chain));
+        }
         let mut deadline = self.deadline();
         let hold = if commits { hold } else { 0 };
         let mut attempt = 1;
@@ -303,7 +322,8 @@ impl Session {
                     let has_lost =
                         error.is_retryable() || (error.code == SqlState::DEADLOCK_DETECTED && !error.is_raised);
                     // What it waits for is held by the session, not by the transaction.
-                    let has_lost = has_lost && self.remembered.coordination.wanted().is_none();
+                    let has_lost =
+                        has_lost && self.remembered.coordination.wanted().is_none() && !surroundings.has_committed();
                     let Some((age, began)) = repeat.filter(|_| has_lost && attempt < ATTEMPTS_MAX) else {
                         return Err(error);
                     };

@@ -25,14 +25,7 @@ const PAGE_ROWS: u64 = 1024;
 
 /// Adds a session's temporary objects to its transaction, which may be in progress.
 pub(crate) fn wrap(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> Box<dyn Transaction> {
-    Box::new(TemporaryTransaction {
-        inner,
-        store: Guard(store),
-        savepoints: Vec::new(),
-        marks: Vec::new(),
-        catalogs: None,
-        rows_read: 0,
-    })
+    Box::new(TemporaryTransaction::new(inner, store))
 }
 
 struct TemporaryTransaction {
@@ -69,6 +62,17 @@ fn has_temporary(keys: &[(Placement, Bytes)]) -> bool {
 }
 
 impl TemporaryTransaction {
+    fn new(inner: Box<dyn Transaction>, store: Arc<TemporaryStore>) -> TemporaryTransaction {
+        TemporaryTransaction {
+            inner,
+            store: Guard(store),
+            savepoints: Vec::new(),
+            marks: Vec::new(),
+            catalogs: None,
+            rows_read: 0,
+        }
+    }
+
     fn state(&self) -> std::sync::MutexGuard<'_, super::State> {
         self.store.0.state()
     }
@@ -426,6 +430,11 @@ impl Transaction for TemporaryTransaction {
         inner.commit().await?;
         store.0.state().commit();
         Ok(())
+    }
+
+    fn replace(&mut self, next: Box<dyn Transaction>) -> Result<Box<dyn Transaction>, Error> {
+        let next = TemporaryTransaction::new(next, self.store.0.clone());
+        Ok(Box::new(std::mem::replace(self, next)))
     }
 
     async fn rollback(self: Box<Self>) {

@@ -120,3 +120,16 @@ impl SharedSettings {
         *locked(&self.mark) = mark;
     }
 }
+
+impl SharedSettings {
+    /// Ends the effect of SET LOCAL, when a routine commits. The characteristics of the transaction stay.
+    pub fn commit(&self) {
+        let Mark { initial, pending, current } = self.mark();
+        let (committed, told_of) = (pending.clone(), current.clone());
+        let mut settings = Settings { initial, committed, pending, current, told: BTreeMap::new(), told_of };
+        let modes = settings.modes();
+        settings.end_transaction(true);
+        settings.set_modes(modes);
+        self.store(settings.mark());
+    }
+}

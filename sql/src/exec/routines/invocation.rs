@@ -15,6 +15,7 @@ use crate::exec::deferred::DeferredMark;
 use crate::exec::statement::conceal;
 use crate::parse::SetScope;
 use crate::parse::ddl::RoutineVolatility;
+use crate::parse::ddl::{Language, RoutineKind};
 use crate::settings::{self, AppliedClauses};
 use crate::storage::{Transaction, WriteMark};
 use crate::types::Type;
@@ -30,7 +31,9 @@ pub(crate) struct Invocation<'a> {
     /// The mark that was in effect at the call.
     outer_mark: Option<WriteMark>,
     /// Whether the caller was read-only.
-    was_read_only: bool,
+    pub(super) was_read_only: bool,
+    /// Whether its loops read all their rows at once, because it may end the transaction in them.
+    pub(crate) holds_loops: bool,
     clauses: Option<(Arc<Routine>, AppliedClauses)>,
 }
 
@@ -53,8 +56,14 @@ impl<'a> Invocation<'a> {
         let (mut context, outer_mark) = (caller.clone(), transaction.read_mark());
         context.nesting.depth += 1;
         context.nesting.shares_snapshot = false;
-        let mut invocation =
-            Invocation { transaction, context, outer_mark, was_read_only: caller.read_only, clauses: None };
+        let mut invocation = Invocation {
+            transaction,
+            context,
+            outer_mark,
+            was_read_only: caller.read_only,
+            clauses: None,
+            holds_loops: false,
+        };
         invocation.check_limits()?;
         invocation.refresh();
         Ok(invocation)
@@ -69,6 +78,10 @@ impl<'a> Invocation<'a> {
         let context = &mut invocation.context;
         context.nesting.shares_snapshot = routine.volatility != RoutineVolatility::Volatile;
         context.nesting.below_non_volatile |= context.nesting.shares_snapshot;
+        let may_commit = routine.kind == RoutineKind::Procedure && routine.language == Language::Plpgsql;
+        if !may_commit || routine.is_security_definer || !routine.settings.is_empty() {
+            context.nesting.chain = None;
+        }
         if routine.is_security_definer {
             let rights = context.rights()?;
             let owner = routine.acl.owner.as_deref().unwrap_or(rights.first_superuser());
@@ -151,6 +164,9 @@ impl<'a> Invocation<'a> {
         let context = &mut self.context;
         if let Some(catalog) = context.top_level.changed_catalog() {
             context.catalog = catalog;
+        }
+        if let Some(began) = context.nesting.chain.as_ref().and_then(|chain| chain.began()) {
+            (context.transaction_timestamp, context.format.now) = (began, Some(began));
         }
         if let Some(view) = context.top_level.settings.changed_view().filter(|view| !view.is_same(&context.settings)) {
             self.transaction.set_lock_timeout(view.lock_timeout());

@@ -204,7 +204,8 @@ impl Invocation<'_> {
         scope: RoutineScope<'_>,
     ) -> Result<NestedRows, Error> {
         let columns = self.columns_to_open(statement, scope).await?;
-        let (executed, rest) = Box::pin(self.run(statement, scope, Wanted::Prefetch)).await?;
+        let wanted = if self.holds_loops { Wanted::All } else { Wanted::Prefetch };
+        let (executed, rest) = Box::pin(self.run(statement, scope, wanted)).await?;
         Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready: executed.rows.into_iter(), rest })
     }
 
@@ -261,9 +262,13 @@ impl Invocation<'_> {
         if plan.effects.writers > 0 {
             self.context.remembered.routines.before_write(&plan, &self.context.catalog, self.transaction);
         }
+        let chain = self.context.nesting.chain.clone();
+        let transactions_ended = || chain.as_ref().map(|chain| chain.ended());
+        let ended_before = transactions_ended();
         let result = self.run_in_view(run, wanted, outer_view.is_some()).await;
         let result = self.validated(result, outer_view.is_some()).await;
-        if let Some(mut view) = outer_view {
+        // A procedure may have ended the transaction that the view belongs to.
+        if let Some(mut view) = outer_view.filter(|_| transactions_ended() == ended_before) {
             self.transaction.swap_view(&mut *view);
         }
         self.refresh();

@@ -50,7 +50,10 @@ fn bodies(plan: &Plan) -> impl Iterator<Item = &Body> {
 /// The ids of the tables that a plan changes, directly or by referential actions.
 fn written_tables(plan: &Plan, catalog: &Catalog) -> Vec<u32> {
     let mut ids = Vec::from_iter(bodies(plan).filter_map(Body::target).map(|table| table.id));
-    ids.extend(bodies(plan).filter_map(Body::target).flat_map(|table| catalog.descendants_of(table)).map(|table| table.id)); let mut next = 0;
+    ids.extend(
+        bodies(plan).filter_map(Body::target).flat_map(|table| catalog.descendants_of(table)).map(|table| table.id),
+    );
+    let mut next = 0;
     while let Some(id) = ids.get(next).copied() {
         next += 1;
         for reference in catalog.table_by_id(id).into_iter().flat_map(|table| &table.references) {
@@ -138,6 +141,12 @@ impl RoutineState {
         points.sweep(transaction);
         points.0.push(point.clone());
         point
+    }
+
+    /// Whether a query is suspended in a loop, or is calling a routine.
+    pub(super) fn has_query_in_progress(&self) -> bool {
+        let is_query = |point: &Arc<ReadPoint>| !matches!(point.plan.body, Body::Utility(_));
+        self.state().points.0.iter().any(|point| Arc::strong_count(point) > 1 && is_query(point))
     }
 
     /// Drops the marks of finished statements.

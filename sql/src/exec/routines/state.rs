@@ -50,6 +50,8 @@ pub(crate) struct Nesting {
     pub in_subtransaction: bool,
     /// The client has a savepoint to recover from its errors.
     pub below_savepoint: bool,
+    /// Set if it may end the transaction.
+    pub chain: Option<Arc<super::TransactionChain>>,
     /// It runs synchronously, without a transaction.
     pub has_no_tables: bool,
 }

@@ -217,10 +217,6 @@ impl Compiled {
         context: &StatementContext,
     ) -> Result<Compiled, Error> {
         let program = plpgsql::parse(body, signature).map_err(|error| error.within_query(body, 0))?;
-        if let Some(position) = program.transaction_control {
-            let hint = "Commit between calls of the routine, or use a block with EXCEPTION to roll back a part.";
-            return Err(Error::unsupported("COMMIT or ROLLBACK in PL/pgSQL", hint).at(position).within_query(body, 0));
-        }
         for sql in &program.sql {
             refuse_statement(&sql.parsed.statement).map_err(|error| error.at(sql.position).within_query(body, 0))?;
         }

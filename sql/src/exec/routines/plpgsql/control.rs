@@ -124,9 +124,8 @@ impl Interpreter<'_, '_> {
             }
             StatementKind::Move { cursor, direction } => Box::pin(self.fetch(*cursor, *direction, None)).await?,
             StatementKind::Close(cursor) => self.close(*cursor)?,
-            StatementKind::Commit { .. } | StatementKind::Rollback { .. } => {
-                return Err(Error::internal("a routine with transaction control was compiled"));
-            }
+            StatementKind::Commit { .. } => Box::pin(self.invocation.end_transaction(true)).await?,
+            StatementKind::Rollback { .. } => Box::pin(self.invocation.end_transaction(false)).await?,
         }
         Ok(Flow::Next)
     }

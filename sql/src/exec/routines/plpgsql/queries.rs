@@ -315,12 +315,14 @@ impl Interpreter<'_, '_> {
         match query {
             Query::Static(id) => {
                 let (embedded, visible) = (&self.compiled.embedded[*id], self.state.visible(self.compiled, *id));
+                self.invocation.holds_loops = self.compiled.program.transaction_control.is_some();
                 let result = self.invocation.open(&embedded.statement, scope_of(&visible)).await;
                 result.map_err(|error| error.within_query(&embedded.text, 0))
             }
             Query::Dynamic { text, using } => {
                 let dynamic = self.dynamic(*text, using).await?;
                 let variables = Numbered { values: &dynamic.using, relations: &self.state.relations };
+                self.invocation.holds_loops = self.compiled.program.transaction_control.is_some();
                 let result = self.invocation.open(dynamic.only_statement()?, scope_of(&variables)).await;
                 result.map_err(|error| error.within_query(&dynamic.text, 0))
             }

@@ -1,0 +1,153 @@
+//! COMMIT and ROLLBACK in a procedure or a DO block.
+//!
+//! They are allowed only if the top-level statement is all of its transaction, and only CALL and DO lie in between.
+//! The transaction is replaced by a new one underneath the statement. After that the statement is never retried.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::Invocation;
+use crate::board::locked;
+use crate::error::{Error, SqlState};
+use crate::exec::deferred::clear_doubts;
+
+use crate::exec::statement::valid;
+use crate::settings::Mark;
+use crate::storage::{Isolation, StatementOptions, TransactionOptions};
+use crate::value::timestamp_from_system;
+
+/// The transactions of one top-level CALL or DO that may end them.
+pub(crate) struct TransactionChain {
+    /// Where the session shows the id of its transaction.
+    id: Arc<AtomicU64>,
+    /// The savepoint that the session may hold around the statement.
+    savepoint: u64,
+    has_committed: AtomicBool,
+    state: Mutex<ChainState>,
+}
+
+struct ChainState {
+    /// The number of transactions that have been replaced.
+    ended: u64,
+    /// `now()` of the present one, unless that is the first.
+    began: Option<i64>,
+    /// The settings at the start of the present one.
+    settings: Mark,
+}
+
+impl TransactionChain {
+    pub(crate) fn new(id: Arc<AtomicU64>, savepoint: u64, settings: Mark) -> TransactionChain {
+        let state = Mutex::new(ChainState { ended: 0, began: None, settings });
+        TransactionChain { id, savepoint, has_committed: AtomicBool::new(false), state }
+    }
+
+    /// Whether a part of the statement may be permanent, so that a retry would repeat it.
+    pub(crate) fn has_committed(&self) -> bool {
+        self.has_committed.load(Ordering::Relaxed)
+    }
+
+    /// The number of transactions that have ended.
+    pub(super) fn ended(&self) -> u64 {
+        locked(&self.state).ended
+    }
+
+    pub(super) fn began(&self) -> Option<i64> {
+        locked(&self.state).began
+    }
+}
+
+fn invalid_termination(message: &'static str) -> Error {
+    Error::new(SqlState::new("2D000"), message)
+}
+
+impl Invocation<'_> {
+    /// The chain, if the transaction may end here.
+    fn chain_to_end(&self, commits: bool) -> Result<Arc<TransactionChain>, Error> {
+        let (context, settings) = (&self.context, &self.context.settings);
+        let chain =
+            context.nesting.chain.clone().ok_or_else(|| invalid_termination("invalid transaction termination"))?;
+        if context.nesting.in_subtransaction {
+            return Err(invalid_termination(match commits {
+                true => "cannot commit while a subtransaction is active",
+                false => "cannot roll back while a subtransaction is active",
+            }));
+        }
+        if self.routines().has_query_in_progress() {
+            let hint = "Put the COMMIT into the routine that has the loop.";
+            return Err(Error::unsupported("ending the transaction inside a caller's loop over a query", hint));
+        }
+        if ["durable_commit", "create_epoch_at_commit"].iter().any(|name| settings.get(name).as_deref() == Some("on")) {
+            let feature = "ending the transaction in a routine while durable_commit or create_epoch_at_commit is on";
+            return Err(Error::unsupported(feature, "Call epoch_create() afterwards."));
+        }
+        Ok(chain)
+    }
+
+    /// COMMIT or ROLLBACK. The next transaction has the same characteristics.
+    pub(crate) async fn end_transaction(&mut self, commits: bool) -> Result<(), Error> {
+        let chain = self.chain_to_end(commits)?;
+        let remembered = self.context.remembered.clone();
+        if commits {
+            self.transaction.read_as_of(None);
+            if remembered.has_deferred_work()
+                && let Err(error) = Box::pin(clear_doubts(true, &self.context, self.transaction)).await
+            {
+                return Err(valid(error, self.transaction).await);
+            }
+            if self.context.settings.isolation() != Isolation::Serializable {
+                self.transaction.end_statement().await?;
+            }
+            self.refresh();
+        }
+        let (context, settings) = (&self.context, &self.context.settings);
+        if commits && settings.staged_roles().is_some() {
+            let hint = "Change the roles in a statement of their own.";
+            return Err(Error::unsupported("COMMIT in a routine that has changed roles", hint));
+        }
+        let options = TransactionOptions { read_only: self.was_read_only, age_of: None, id: Some(chain.id.clone()) };
+        let mut next = context.database.begin(&options)?;
+        next.savepoint(chain.savepoint);
+        let ended = self.transaction.replace(next)?;
+        locked(&chain.state).ended += 1;
+        let outcome = if commits {
+            // Set first, because a statement that is interrupted here may have committed.
+            let had_committed = chain.has_committed.swap(true, Ordering::Relaxed);
+            let outcome = remembered.coordination.commit(ended).await;
+            if outcome.as_ref().is_err_and(Error::is_retryable) {
+                chain.has_committed.store(had_committed, Ordering::Relaxed);
+            }
+            outcome
+        } else {
+            ended.rollback().await;
+            Ok(())
+        };
+        chain.id.store(0, Ordering::Relaxed);
+        // The cursors of routines hold all their rows, and stay open.
+        let cursors = remembered.routines.checkpoint();
+        remembered.forget_transaction();
+        remembered.routines.rewind(&cursors);
+        self.transaction.begin_statement(StatementOptions {
+            isolation: settings.isolation(),
+            lock_timeout: settings.lock_timeout(),
+            alone: false,
+            repeated: false,
+            locks_tables: false,
+            strict_locks: settings.strict_locks(),
+        });
+        outcome?;
+        if commits {
+            context.top_level.settings.commit();
+        } else {
+            context.top_level.settings.restore(locked(&chain.state).settings.clone());
+        }
+        let began = Some(timestamp_from_system(remembered.coordination.timer.now().into()));
+        {
+            let mut state = locked(&chain.state);
+            (state.began, state.settings) = (began, context.top_level.settings.mark());
+        }
+        let catalog = self.transaction.catalog().await?;
+        self.context.top_level.set_catalog(catalog);
+        self.refresh();
+        Ok(())
+    }
+}
