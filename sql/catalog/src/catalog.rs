@@ -193,6 +193,9 @@ pub struct Table {
     pub parent: Option<PartitionParent>,
     #[serde(skip)]
     pub inheritance: Inheritance,
+    /// The names that were given to NOT NULL constraints, by the ids of their columns.
+    #[serde(skip)]
+    pub not_null_names: std::collections::BTreeMap<u32, String>,
 }
 
 /// A primary key.

@@ -105,6 +105,8 @@ features! {
     WithheldPrivileges = 4,
     /// Members of PostgreSQL's predefined roles.
     PredefinedRoles = 4,
+    /// The names of NOT NULL constraints.
+    NotNullNames = 4,
     /// Grant options, grantors other than the owner, and the MAINTAIN privilege.
     GrantOptions = 4,
     /// User-defined aggregates and operators.

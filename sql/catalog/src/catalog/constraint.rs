@@ -78,6 +78,12 @@ pub enum Constraint<'t> {
     Check(&'t Check),
     Foreign(&'t ForeignKey),
     Trigger(&'t super::Trigger),
+    /// As PostgreSQL 18 shows it. [`Table::constraints`] leaves these out.
+    NotNull {
+        id: u32,
+        column: usize,
+        name: String,
+    },
 }
 
 impl Constraint<'_> {
@@ -88,6 +94,7 @@ impl Constraint<'_> {
             Constraint::Check(check) => check.id,
             Constraint::Foreign(key) => key.id,
             Constraint::Trigger(trigger) => trigger.id,
+            Constraint::NotNull { id, .. } => *id,
         }
     }
 
@@ -97,6 +104,7 @@ impl Constraint<'_> {
             Constraint::Check(check) => &check.name,
             Constraint::Foreign(key) => &key.name,
             Constraint::Trigger(trigger) => &trigger.name,
+            Constraint::NotNull { name, .. } => name,
         }
     }
 
@@ -109,13 +117,14 @@ impl Constraint<'_> {
             Constraint::Check(_) => "CHECK",
             Constraint::Foreign(_) => "FOREIGN KEY",
             Constraint::Trigger(_) => "TRIGGER",
+            Constraint::NotNull { .. } => "NOT NULL",
         }
     }
 
     pub fn timing(&self) -> Timing {
         match self {
             Constraint::Key(index) => index.timing,
-            Constraint::Check(_) => Timing::NotDeferrable,
+            Constraint::Check(_) | Constraint::NotNull { .. } => Timing::NotDeferrable,
             Constraint::Foreign(key) => key.timing,
             Constraint::Trigger(trigger) => trigger.constraint.unwrap_or_default(),
         }
@@ -126,7 +135,7 @@ impl Constraint<'_> {
             Constraint::Key(index) => !index.building,
             Constraint::Check(check) => check.valid,
             Constraint::Foreign(key) => key.valid,
-            Constraint::Trigger(_) => true,
+            Constraint::Trigger(_) | Constraint::NotNull { .. } => true,
         }
     }
 
@@ -141,8 +150,23 @@ impl Constraint<'_> {
                 .collect(),
             Constraint::Foreign(key) => key.columns.clone(),
             Constraint::Trigger(_) => Vec::new(),
+            Constraint::NotNull { column, .. } => vec![*column],
         }
     }
+}
+
+/// `table_column_not_null`, with the longer name shortened as in PostgreSQL.
+fn default_not_null_name(table: &str, column: &str) -> String {
+    const AVAILABLE: usize = 63 - "__not_null".len();
+    let (mut table, mut column) = (table.to_owned(), column.to_owned());
+    while table.len() + column.len() > AVAILABLE {
+        if table.len() > column.len() {
+            table.pop()
+        } else {
+            column.pop()
+        };
+    }
+    format!("{table}_{column}_not_null")
 }
 
 impl Table {
@@ -175,6 +199,15 @@ impl Table {
         keys.chain(self.checks.iter().map(Constraint::Check))
             .chain(self.foreign_keys.iter().map(Constraint::Foreign))
             .chain(triggers)
+    }
+
+    /// A constraint for each NOT NULL column.
+    pub fn not_null_constraints(&self) -> impl Iterator<Item = Constraint<'_>> {
+        self.columns.iter().filter(|column| column.not_null && self.view.is_none()).map(|column| {
+            let given = self.not_null_names.get(&(column.id as u32)).cloned();
+            let name = given.unwrap_or_else(|| default_not_null_name(&self.name, &column.name));
+            Constraint::NotNull { id: oids::default(self.id, column.id as u32 + 1), column: column.id, name }
+        })
     }
 
     pub fn constraint(&self, name: &str) -> Option<Constraint<'_>> {

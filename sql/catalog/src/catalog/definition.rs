@@ -101,6 +101,7 @@ pub fn constraint_definition(
             text += &listed(" INCLUDE", table, &index.include);
         }
         Constraint::Trigger(_) => {}
+        Constraint::NotNull { column, .. } => text += &format!(" {}", column_list(table, &[*column])),
         Constraint::Check(check) => {
             text += &format!(" ({})", show(&check.expression));
             text += word(table.inheritance.private_checks.contains(&check.id), " NO INHERIT");

@@ -54,6 +54,7 @@ impl Table {
             partitioning: None,
             parent: None,
             inheritance: Default::default(),
+            not_null_names: Default::default(),
         }
     }
 

@@ -179,6 +179,12 @@ impl Catalog {
 
     /// A constraint of a table or a domain by its OID.
     pub fn constraint(&self, oid: u32) -> Option<(&Table, Constraint<'_>)> {
+        if !self.parts.contains_key(&oid) {
+            let mut tables = oids::tables_of_not_null(oid).filter_map(|id| self.table_by_id(id));
+            return tables.find_map(|table| {
+                Some((&**table, table.not_null_constraints().find(|it| oids::constraint(it.id()) == oid)?))
+            });
+        }
         let table = self.object(*self.parts.get(&oid)?)?.shape()?;
         Some((table, table.constraints().find(|constraint| oids::constraint(constraint.id()) == oid)?))
     }

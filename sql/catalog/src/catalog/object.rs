@@ -143,12 +143,14 @@ impl Object {
 }
 
 impl Table {
-    /// Removes the comments and dependency edges of parts that no longer exist.
+    /// Removes the comments, names and dependency edges of parts that no longer exist.
     pub fn prune_comments(&mut self) {
         let (mut comments, mut uses) = (std::mem::take(&mut self.comments), std::mem::take(&mut self.uses));
         comments.retain(|part, _| self.has_part(*part));
         uses.retain(|(part, _)| self.has_part(*part));
         (self.comments, self.uses) = (comments, uses);
+        let columns = &self.columns;
+        self.not_null_names.retain(|id, _| columns.iter().any(|column| column.id == *id as usize && column.not_null));
     }
 
     fn has_part(&self, part: Part) -> bool {

@@ -70,6 +70,11 @@ pub fn default(table: u32, column: u32) -> u32 {
     DEFAULTS | (table << 11 & !DEFAULTS) | column
 }
 
+/// The tables that a NOT NULL constraint with this OID may belong to. Its id is that of its column's default.
+pub fn tables_of_not_null(oid: u32) -> impl Iterator<Item = u32> {
+    [oid & !CONSTRAINTS, oid].into_iter().filter(|id| id & DEFAULTS != 0).map(|id| (id & !DEFAULTS) >> 11)
+}
+
 /// A built-in function, by its name and parameter types.
 pub fn function(signature: &[u8]) -> u32 {
     FUNCTIONS | (xxhash_rust::xxh3::xxh3_64(signature) as u32 & !RANGE)

@@ -159,6 +159,8 @@ impl Reader<'_> {
             ColumnChange::NotNull(true)
         } else if self.words(&["DROP", "NOT", "NULL"]) {
             ColumnChange::NotNull(false)
+        } else if self.words(&["SET", "EXPRESSION", "AS"]) {
+            ColumnChange::SetExpression(self.in_parentheses(Self::stored_expression)?)
         } else if self.words(&["DROP", "IDENTITY"]) {
             ColumnChange::DropIdentity { if_exists: self.words(&["IF", "EXISTS"]) }
         } else if self.words(&["DROP", "EXPRESSION"]) {

@@ -39,6 +39,11 @@ impl Reader<'_> {
             let constraint = self.constraint_name()?;
             if self.words(&["NOT", "NULL"]) {
                 not_null = true;
+                let rule = Rule::NotNull(name.clone());
+                let definition = self.with_attributes(constraint, rule)?;
+                if definition.name.is_some() {
+                    constraints.push(definition);
+                }
             } else if let Some(new) = self.filling()? {
                 if filling.replace(new).is_some() {
                     let message = format!("multiple default values specified for column \"{name}\"");
@@ -72,7 +77,8 @@ impl Reader<'_> {
             return Ok(None);
         }
         let expression = self.in_parentheses(Self::stored_expression)?;
-        self.expect_word("STORED")?;
+        // A virtual column is stored too: its expression is immutable, so every result is the same.
+        let _ = self.word("STORED") || self.word("VIRTUAL");
         Ok(Some(Filling::Stored(expression)))
     }
 
@@ -87,6 +93,10 @@ impl Reader<'_> {
     /// A constraint of a table, if one comes next.
     pub(super) fn constraint(&mut self) -> Result<Option<ConstraintDefinition>, Stop> {
         let name = self.constraint_name()?;
+        if self.words(&["NOT", "NULL"]) {
+            let rule = Rule::NotNull(self.identifier()?);
+            return self.with_attributes(name, rule).map(Some);
+        }
         if self.word("EXCLUDE") {
             if self.sees("USING") || self.sees_parenthesis() {
                 let rule = self.exclusion()?;
@@ -184,6 +194,10 @@ impl Reader<'_> {
 
     fn with_attributes(&mut self, name: Option<String>, rule: Rule) -> Result<ConstraintDefinition, Stop> {
         let is_private = self.words(&["NO", "INHERIT"]);
+        if self.words(&["NOT", "ENFORCED"]) {
+            return Err(Error::unsupported("NOT ENFORCED", "Leave the constraint out, or use NOT VALID.").into());
+        }
+        self.word("ENFORCED");
         let not_valid = self.words(&["NOT", "VALID"]);
         let timing = self.timing()?;
         let valid = !(not_valid || self.words(&["NOT", "VALID"]));
@@ -194,6 +208,9 @@ impl Reader<'_> {
             }
             (Rule::UniqueUsingIndex(_), true, _) => ("DEFERRABLE with USING INDEX", "Name the columns."),
             (Rule::Check(_), true, _) => ("a DEFERRABLE check constraint", "Leave DEFERRABLE out."),
+            (Rule::NotNull(_), true, _) | (Rule::NotNull(_), _, false) => {
+                ("DEFERRABLE or NOT VALID on a NOT NULL constraint", "Use CHECK (column IS NOT NULL) NOT VALID.")
+            }
             (Rule::Exclude(..), _, false) => ("NOT VALID on an exclusion constraint", "Leave it out."),
             (
                 Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) | Rule::Unique(_) | Rule::UniqueUsingIndex(_),

@@ -309,6 +309,8 @@ pub enum Rule {
     Exclude(IndexDefinition, Vec<String>),
     Check(String),
     ForeignKey(ForeignKeyDefinition),
+    /// A NOT NULL constraint of a column that has a name, or that is written apart from its column.
+    NotNull(String),
 }
 
 /// When a constraint has to hold. Stored in the catalog.
@@ -444,6 +446,7 @@ pub enum ColumnChange {
     SetIdentity(Option<Generated>, SequenceOptions),
     DropIdentity { if_exists: bool },
     DropExpression { if_exists: bool },
+    SetExpression(String),
 }
 
 #[derive(Clone, Debug)]

@@ -68,6 +68,9 @@ impl Reader<'_> {
             }
             clauses.push(clause);
         }
+        if self.sees("RETURNING") {
+            return Err(Error::unsupported("RETURNING in MERGE", "Use INSERT ... ON CONFLICT, or UPDATE.").into());
+        }
         Ok(Statement::Merge(Box::new(Merge { target, source, on, clauses })))
     }
 

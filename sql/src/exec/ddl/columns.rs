@@ -172,6 +172,17 @@ impl Editor<'_> {
                 self.save(table)?;
                 return self.drop_objects(&[sequence], false);
             }
+            ColumnChange::SetExpression(text) => {
+                was.generation().ok_or_else(|| unready("is not a generated column"))?;
+                self.set_filling(&mut table, position, Some(&Filling::Stored(text.clone()))).await?;
+                self.check_fillings(&table)?;
+                let placeholder = self.context.binder().default_of(&table, position)?;
+                Box::pin(self.rewrite(table, &[(position, placeholder)])).await?;
+                for (child, key) in super::types::foreign_keys_over(&old, &|ids| ids.contains(&was.id)) {
+                    Box::pin(self.check_foreign_key(child, key)).await?;
+                }
+                return Ok(());
+            }
             ColumnChange::DropExpression { if_exists } => {
                 if self
                     .if_exists(*if_exists, was.generation().ok_or_else(|| unready("is not a stored generated column")))?

@@ -12,9 +12,11 @@ use crate::exec::evaluate::StoredEvaluator;
 use crate::exec::integrity::{needs_parent, orphan, without_parent};
 use crate::exec::old_rows::violated_by_some_row;
 use crate::exec::source::TableRows;
+use crate::parse::TableName;
 use crate::parse::ddl::{
     Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, Rule, Timing,
 };
+use crate::parse::ddl::{AlterOperation, ColumnChange};
 use crate::physical::access::Access;
 use crate::storage::{Transaction, current_catalog};
 use crate::value::Value;
@@ -60,6 +62,30 @@ fn adoptable_index(table: &Table, name: &str) -> Result<usize, Error> {
 }
 
 impl Editor<'_> {
+    /// The `operations` with each NOT NULL constraint that they add or drop also set or dropped at its column, which
+    /// partitions and children then follow. `None` if there is none.
+    pub(super) fn not_null_constraints_as_columns(
+        &self,
+        name: &TableName,
+        operations: &[AlterOperation],
+    ) -> Option<Vec<AlterOperation>> {
+        let table = self.context.catalog.table_by_id(self.find(name).ok()?.1)?;
+        let change =
+            |column: &str, not_null| AlterOperation::AlterColumn(column.to_owned(), ColumnChange::NotNull(not_null));
+        let replacement = |operation: &AlterOperation| match operation {
+            AlterOperation::AddConstraint(ConstraintDefinition { rule: Rule::NotNull(column), .. }) => {
+                Some(vec![change(column, true), operation.clone()])
+            }
+            AlterOperation::DropConstraint { name, .. } if table.constraint(name).is_none() => {
+                let found = table.not_null_constraints().find(|constraint| constraint.name() == name)?;
+                Some(vec![change(&table.column_by_id(found.columns(table)[0]).name, false)])
+            }
+            _ => None,
+        };
+        let all = operations.iter().flat_map(|it| replacement(it).unwrap_or_else(|| vec![it.clone()]));
+        operations.iter().any(|it| replacement(it).is_some()).then(|| all.collect())
+    }
+
     pub(super) async fn add_constraint(&mut self, id: u32, definition: &ConstraintDefinition) -> Result<(), Error> {
         let (mut table, name) = (self.table(id), definition.name.as_deref());
         let valid = definition.valid || self.created == Some(id);
@@ -103,6 +129,14 @@ impl Editor<'_> {
                     return Ok(());
                 }
                 self.add_index(table, index).await
+            }
+            Rule::NotNull(column) => {
+                Box::pin(self.alter_column(id, column, &ColumnChange::NotNull(true))).await?;
+                let column = table.columns[table.find_column(column)?].id as u32;
+                match name.filter(|_| self.allows(Feature::NotNullNames)) {
+                    Some(name) => self.edit(id, |table| drop(table.not_null_names.insert(column, name.to_owned()))),
+                    None => Ok(()),
+                }
             }
             Rule::UniqueUsingIndex(index) => self.adopt_index(table, index, name),
             Rule::Check(text) => {

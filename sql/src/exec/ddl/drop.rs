@@ -292,6 +292,7 @@ impl Editor<'_> {
             Constraint::Key(index) => self.drop_index(id, index.id, &dropped, cascade),
             Constraint::Check(_) => self.edit(id, |table| table.checks.retain(|check| check.name != name)),
             Constraint::Foreign(key) => self.drop_foreign_key(id, key.id),
+            Constraint::NotNull { .. } => Err(Error::internal("a NOT NULL constraint is dropped at its column")),
             Constraint::Trigger(trigger) => {
                 Err(required(&dropped, &self.describe(Address { object: id, part: Part::Trigger(trigger.id) })))
             }

@@ -19,7 +19,7 @@ use quorate_levels::Feature;
 fn turn(constraint: &ConstraintDefinition) -> u8 {
     match constraint.rule {
         Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) => 1,
-        Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Exclude(..) | Rule::Check(_) => 2,
+        Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Exclude(..) | Rule::Check(_) | Rule::NotNull(_) => 2,
         Rule::ForeignKey(_) => 3,
     }
 }
@@ -200,6 +200,8 @@ impl Editor<'_> {
         if self.if_exists(if_exists, self.find(name))?.is_none() {
             return Ok(());
         }
+        let of_columns = self.not_null_constraints_as_columns(name, operations);
+        let operations = of_columns.as_deref().unwrap_or(operations);
         let (only, operations) = match operations {
             [AlterOperation::Partition(PartitionAction::Only), rest @ ..] => (true, rest),
             [AlterOperation::Partition(action)] => return Box::pin(self.partition_action(name, action)).await,

@@ -97,10 +97,7 @@ impl Editor<'_> {
             }
         }
         let touched = |ids: &[usize]| converted.iter().any(|(position, _)| ids.contains(&old.columns[*position].id));
-        let as_child = old.foreign_keys.iter().filter(|key| touched(&key.columns)).map(|key| (old.id, key.id));
-        let as_parent =
-            old.references.iter().filter(|key| touched(&key.referenced)).map(|key| (key.child, key.foreign_key));
-        let keys: Vec<_> = as_child.chain(as_parent).collect();
+        let keys = foreign_keys_over(&old, &touched);
         let indexes = old.indexes.iter().filter(|index| converted.iter().any(|(at, _)| index.uses(&old, *at)));
         // Doubts name values of the old types.
         if keys
@@ -202,4 +199,12 @@ impl Editor<'_> {
         column.default = Some(text);
         Ok(())
     }
+}
+
+/// The foreign keys from and to a table whose columns there are `touched`, each as its table's id and its own.
+pub(super) fn foreign_keys_over(old: &Table, touched: &dyn Fn(&[usize]) -> bool) -> Vec<(u32, u32)> {
+    let as_child = old.foreign_keys.iter().filter(|key| touched(&key.columns)).map(|key| (old.id, key.id));
+    let as_parent =
+        old.references.iter().filter(|key| touched(&key.referenced)).map(|key| (key.child, key.foreign_key));
+    as_child.chain(as_parent).collect()
 }

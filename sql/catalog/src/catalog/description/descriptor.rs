@@ -283,6 +283,7 @@ fn table_message(table: &Table) -> messages::Table {
         uses: table.uses.iter().map(routines::edge_message).collect(),
         partitioning: table.partitioning.as_deref().map(partitions::partitioning_message),
         parent: table.parent.as_ref().map(partitions::parent_message),
+        not_null_names: table.not_null_names.clone(),
         inheritance: Some(table.inheritance.clone()).filter(|it| *it != Default::default()),
     }
 }
@@ -337,6 +338,7 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         uses: read_all(stored.uses, routines::read_edge)?,
         partitioning: stored.partitioning.map(partitions::read_partitioning).transpose()?.map(Into::into),
         parent: stored.parent.map(partitions::read_parent),
+        not_null_names: stored.not_null_names,
         inheritance: stored.inheritance.unwrap_or_default(),
         ..Table::new(0, "")
     })

@@ -102,12 +102,10 @@ impl Binder<'_> {
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
                 let plan = self.query(subquery)?;
-                let Some(alias) = alias else {
-                    return Err(Error::syntax("subquery in FROM must have an alias")
-                        .with_hint("For example, FROM (SELECT ...) [AS] foo."));
-                };
-                let mut relation = Relation::of_columns(fold(&alias.name), plan.columns.iter());
-                rename(&mut relation, Some(alias))?;
+                let unnamed = || format!("unnamed_subquery_{}", self.level.relations.len());
+                let name = alias.as_ref().map_or_else(unnamed, |alias| fold(&alias.name));
+                let mut relation = Relation::of_columns(name, plan.columns.iter());
+                rename(&mut relation, alias.as_ref())?;
                 // Rows that are taken from a queue must be chosen only once.
                 if !subquery.locks.is_empty() && plan.limit.is_some() && plan.is_volatile() {
                     let scan = self.materialize(&relation.alias, plan.columns.clone(), plan);

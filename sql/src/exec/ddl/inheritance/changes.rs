@@ -21,7 +21,9 @@ fn inheritable_check<'t>(table: &'t Table, name: &str) -> Option<&'t Check> {
 fn changed_everywhere(operation: &AlterOperation) -> Option<(&str, &'static str)> {
     match operation {
         AlterOperation::AlterType(change) => Some((&change.column, "alter")),
-        AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. }) => Some((name, "alter")),
+        AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. } | ColumnChange::SetExpression(_)) => {
+            Some((name, "alter"))
+        }
         AlterOperation::AlterColumn(name, ColumnChange::Rename(_)) => Some((name, "rename")),
         _ => None,
     }

@@ -141,7 +141,9 @@ impl Editor<'_> {
             }
             AlterOperation::DropColumn { name, .. } => (name, "drop"),
             AlterOperation::AlterType(change) => (&change.column, "alter"),
-            AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. }) => (name, "alter"),
+            AlterOperation::AlterColumn(name, ColumnChange::DropExpression { .. } | ColumnChange::SetExpression(_)) => {
+                (name, "alter")
+            }
             AlterOperation::AlterColumn(name, ColumnChange::Rename(_)) => (name, "rename"),
             AlterOperation::AlterColumn(name, ColumnChange::NotNull(false)) => {
                 let parent = catalog.parent_of(table);
@@ -185,7 +187,8 @@ impl Editor<'_> {
                 ColumnChange::Rename(_)
                 | ColumnChange::Default(_)
                 | ColumnChange::NotNull(_)
-                | ColumnChange::DropExpression { .. },
+                | ColumnChange::DropExpression { .. }
+                | ColumnChange::SetExpression(_),
             ) => Some(operation.clone()),
             _ => None,
         }

@@ -177,6 +177,8 @@ pub(super) struct Table {
     pub parent: Option<ParentMessage>,
     #[prost(message, optional, tag = "27")]
     pub inheritance: Option<crate::catalog::Inheritance>,
+    #[prost(btree_map = "uint32, string", tag = "28")]
+    pub not_null_names: std::collections::BTreeMap<u32, String>,
 }
 
 /// A column. Its type is in the table's layout.
