@@ -155,6 +155,11 @@ impl View {
         self.0.authorization.as_deref()
     }
 
+    /// Whether `quorate.postgres_version` is 18.
+    pub fn reports_18(&self) -> bool {
+        self.0.reports_18()
+    }
+
     /// `check_function_bodies`.
     pub fn check_function_bodies(&self) -> bool {
         self.0.texts.get("check_function_bodies").is_none_or(|value| value == "on")
@@ -595,10 +600,16 @@ fn join(name: &str, parts: &[String]) -> String {
 }
 
 impl Values {
+    fn reports_18(&self) -> bool {
+        self.texts.get("quorate.postgres_version").is_some_and(|version| version == "18")
+    }
+
     fn get(&self, name: &str) -> Option<String> {
         let lower = name.to_lowercase();
         match lower.as_str() {
             "datestyle" => return Some(self.format.date_style().to_owned()),
+            "server_version" if self.reports_18() => return Some(known::VERSION_18[0].to_owned()),
+            "server_version_num" if self.reports_18() => return Some(known::VERSION_18[1].to_owned()),
             "intervalstyle" => return Some(self.format.interval_style_name().to_owned()),
             "transaction_read_only" => {
                 return Some(on_off(self.read_only.unwrap_or(self.read_only_default)).to_owned());

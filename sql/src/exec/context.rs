@@ -30,7 +30,7 @@ use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::scratch::Scratch;
 use crate::sequences::Numbers;
-use crate::settings::{DEFAULT_SEARCH_PATH, SERVER_VERSION, Settings, View, check_privilege};
+use crate::settings::{DEFAULT_SEARCH_PATH, Settings, View, check_privilege};
 use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 use crate::storage::{Database, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
@@ -337,7 +337,8 @@ impl EvalContext for StatementContext {
     }
 
     fn version(&self) -> String {
-        format!("PostgreSQL {SERVER_VERSION} on {}-{}", std::env::consts::ARCH, std::env::consts::OS)
+        let version = self.settings.get("server_version").unwrap_or_default();
+        format!("PostgreSQL {version} on {}-{}", std::env::consts::ARCH, std::env::consts::OS)
     }
 
     fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {

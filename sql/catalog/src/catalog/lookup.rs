@@ -48,7 +48,11 @@ impl Catalog {
         let view = self.table_by_id(oid ^ oids::view_rule(0)).filter(|table| table.view.is_some());
         let schema = self.schema_by_oid(oid).map(|schema| schema.id).or(view.map(|view| view.id));
         let owners = [self.object(oids::owner_of_type(oid)).map(Object::id), schema, self.parts.get(&oid).copied()];
-        owners.into_iter().flatten().chain(tables_of_default(oid).take_while(move |id| *id <= last))
+        owners
+            .into_iter()
+            .flatten()
+            .chain(tables_of_default(oid).take_while(move |id| *id <= last))
+            .chain(oids::tables_of_not_null(oid).filter(move |id| *id <= last))
     }
 
     /// The ids of the tables and sequences, in any schema, that have a matching name or an index with one.

@@ -3,6 +3,8 @@
 /// What `server_version` says: PostgreSQL's version whose behaviour is followed, then ours.
 pub const SERVER_VERSION: &str = concat!("15.8 (Quorate ", env!("CARGO_PKG_VERSION"), ")");
 const SERVER_VERSION_NUMBER: &str = "150008";
+/// `server_version` and `server_version_num` while `quorate.postgres_version` is 18.
+pub(super) const VERSION_18: [&str; 2] = [concat!("18.0 (Quorate ", env!("CARGO_PKG_VERSION"), ")"), "180000"];
 
 /// What values a setting takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -156,6 +158,12 @@ pub(super) static KNOWN: &[Known] = &[
         "0",
         Kind::Kilobytes,
         "Lowers the memory that a sort, join or aggregation holds before it spills, in kilobytes. 0 is automatic.",
+    ),
+    known(
+        "quorate.postgres_version",
+        "15",
+        Kind::Word(&["15", "18"]),
+        "The major version of PostgreSQL that is reported, and whose catalogs are shown.",
     ),
     known(
         "quorate.regex_syntax",

@@ -90,7 +90,7 @@ fn may_wait(name: &str) -> bool {
         rest,
         "cancel_backend" | "terminate_backend" | "blocking_pids" | "stat_statements_reset" | "stat_get_numscans"
     );
-    takes_lock || is_size || asks_gateways || rest == "sequence_last_value"
+    takes_lock || is_size || asks_gateways || matches!(rest, "sequence_last_value" | "get_sequence_data")
 }
 
 /// The error for a call of a function or aggregate that cannot be resolved.

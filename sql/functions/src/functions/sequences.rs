@@ -40,3 +40,14 @@ pub(super) fn of_column(context: &dyn EvalContext, a: &[Value]) -> Result<Value,
     let sequence = catalog.sequence_of(table, &table.columns[table.find_column(column)?]);
     Ok(sequence.map(|sequence| qualified_name(&sequence.schema.name, &sequence.name)).into())
 }
+
+/// `pg_get_sequence_data(sequence)`, which is NULL for a role that may not read the sequence.
+pub(super) fn data(context: &dyn EvalContext, function: &super::FunctionSig, a: &[Value]) -> Result<Value, Error> {
+    let position = |also_uncalled| match context.sequence(SequenceCall::Position(oid(&a[0]), also_uncalled)) {
+        Err(error) if error.code == crate::error::SqlState::INSUFFICIENT_PRIVILEGE => Ok(Value::Null),
+        other => other,
+    };
+    let last = position(true)?;
+    let is_called = if last.is_null() { Value::Null } else { Value::Bool(!position(false)?.is_null()) };
+    Ok(Value::record(function.result.clone(), vec![last, is_called]))
+}

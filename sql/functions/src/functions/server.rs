@@ -26,6 +26,8 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     function("pg_last_wal_replay_lsn() -> text", null).volatile(),
     function("pg_last_xact_replay_timestamp() -> timestamptz", null).volatile(),
     function("pg_wal_lsn_diff(text, text) -> numeric", position_difference),
+    typed("pg_get_sequence_data(sequence_oid regclass) -> (last_value int8, is_called bool)", super::sequences::data)
+        .volatile(),
     function("pg_current_logfile() -> text", null).volatile(),
     function("pg_relation_filenode(regclass) -> oid", null).stable(),
     function("pg_relation_filepath(regclass) -> text", null).stable(),

@@ -47,6 +47,9 @@ fn catalog_type(context: &dyn EvalContext, oid: u32) -> Option<CatalogType<'_>> 
 
 /// The name of a type that is not built in, as the session would write it.
 pub fn user_type_name(context: &dyn EvalContext, oid: u32) -> Option<String> {
+    if let Some(pseudo) = crate::parse::ddl::PseudoType::from_oid(oid) {
+        return Some(pseudo.name().to_owned());
+    }
     let found = catalog_type(context, oid)?;
     Some(context.catalog()?.visible_type_name(&context.search_path().ok()?, found))
 }

@@ -27,7 +27,7 @@ impl Privileges {
     pub const TEMPORARY: Privileges = Privileges(1 << 9);
     pub const CONNECT: Privileges = Privileges(1 << 10);
     pub const EXECUTE: Privileges = Privileges(1 << 11);
-    /// Of PostgreSQL 17. GRANT ALL does not include it, so that privileges are shown as in version 15.
+    /// Of PostgreSQL 17. GRANT ALL includes it only where version 18 is reported.
     pub const MAINTAIN: Privileges = Privileges(1 << 12);
 
     /// In the order of the bits, each with the letter that PostgreSQL shows.

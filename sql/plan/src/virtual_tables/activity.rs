@@ -195,6 +195,9 @@ system_table! {
         "autovacuum_count" "int8" = 0i64;
         "analyze_count" "int8" = count(stats.as_ref().map_or(0, |stats| stats.manual.count));
         "autoanalyze_count" "int8" = count(stats.as_ref().map_or(0, |stats| stats.automatic.count));
+        "last_seq_scan" "timestamptz" = Value::Null;
+        "last_idx_scan" "timestamptz" = Value::Null;
+        "n_tup_newpage_upd" "int8" = Value::Null;
     }
 }
 

@@ -43,5 +43,7 @@ system_table! {
         "collctype" "text" = (provider == "c").then_some(name);
         "colliculocale" "text" = name.strip_suffix("-x-icu");
         "collversion" "text" = Value::Null;
+        "colllocale" "text" = name.strip_suffix("-x-icu");
+        "collicurules" "text" = Value::Null;
     }
 }

@@ -56,6 +56,20 @@ fn with_domains<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Li
     of_tables.chain(shapes.flat_map(|shape| shape.constraints().map(move |check| (None, shape, check))))
 }
 
+/// From version 18 on, `pg_constraint` has a row for each NOT NULL column.
+fn not_null<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+    let tables = sources.tables().filter(|_| sources.settings.reports_18());
+    tables.flat_map(|table| table.not_null_constraints().map(move |constraint| (None, &**table, constraint)))
+}
+
+fn is_not_inherited(table: &Table, constraint: &Constraint<'_>) -> bool {
+    match constraint {
+        Constraint::Check(check) => table.inheritance.private_checks.contains(&check.id),
+        Constraint::NotNull { .. } => false,
+        _ => true,
+    }
+}
+
 fn is_domain(sources: &Sources<'_>, owner: &Table) -> bool {
     sources.catalog.type_definition(owner.id).is_some()
 }
@@ -81,8 +95,7 @@ fn letter(action: Action) -> &'static str {
 
 system_table! {
     CONSTRAINT = "pg_catalog"."pg_constraint"(2606, PerObject(2)),
-    |sources| with_domains(sources),
-    |(link, table, constraint)| {
+    |sources| with_domains(sources).chain(not_null(sources)), |(link, table, constraint)| {
         "oid" "oid" by Oid = Value::Oid(oids::constraint(constraint.id()));
         "conname" "name" by ConstraintName = constraint.name();
         "connamespace" "oid" by SchemaOid = Value::Oid(table.schema.oid());
@@ -106,7 +119,7 @@ system_table! {
         "conislocal" "bool" = constraint_origin(sources, table, &constraint).0;
         "coninhcount" "int4" = constraint_origin(sources, table, &constraint).1;
         "connoinherit" "bool" =
-            check_of(&constraint).is_none_or(|check| table.inheritance.private_checks.contains(&check.id));
+            is_not_inherited(table, &constraint);
         "conkey" "int2[]" = (!is_domain(sources, table)).then(|| column_numbers(&constraint.columns(table)));
         "confkey" "int2[]" = link.map(|link| column_numbers(&link.key.referenced));
         "conpfeqop" "oid[]" = Value::Null;
@@ -115,6 +128,8 @@ system_table! {
         "confdelsetcols" "int2[]" = link.map(|link| column_numbers(&link.key.set_on_delete));
         "conexclop" "oid[]" = exclusion_of(&constraint).map(exclusion_operators);
         "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
+        "conenforced" "bool" = true;
+        "conperiod" "bool" = false;
     }
 }
 

@@ -133,6 +133,7 @@ system_table! {
         "gss_authenticated" "bool" = false;
         "principal" "text" = Value::Null;
         "encrypted" "bool" = false;
+        "credentials_delegated" "bool" = false;
     }
 }
 

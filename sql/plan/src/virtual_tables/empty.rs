@@ -31,7 +31,7 @@ pub(super) static TABLES: &[Definition] = &[
         "pg_publication",
         6104,
         "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool, \
-         pubtruncate bool, pubviaroot bool",
+         pubtruncate bool, pubviaroot bool, pubgencols char",
     ),
     catalog("pg_publication_namespace", 6237, "oid oid, pnpubid oid, pnnspid oid"),
     catalog("pg_publication_rel", 6106, "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2[]"),
@@ -45,7 +45,8 @@ pub(super) static TABLES: &[Definition] = &[
         12257,
         "slot_name name, plugin name, slot_type text, datoid oid, database name, temporary bool, active bool, \
          active_pid int4, xmin oid, catalog_xmin oid, restart_lsn text, confirmed_flush_lsn text, wal_status text, \
-         safe_wal_size int8, two_phase bool",
+         safe_wal_size int8, two_phase bool, inactive_since timestamptz, conflicting bool, \
+         invalidation_reason text, failover bool, synced bool",
     ),
     catalog("pg_rules", 12023, "schemaname name, tablename name, rulename name, definition text"),
     catalog(
@@ -66,7 +67,8 @@ pub(super) static TABLES: &[Definition] = &[
         6100,
         "oid oid, subdbid oid, subskiplsn text, subname name, subowner oid, subenabled bool, subbinary bool, \
          substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, subslotname name, \
-         subsynccommit text, subpublications text[]",
+         subsynccommit text, subpublications text[], subpasswordrequired bool, subrunasowner bool, \
+         subfailover bool, suborigin text",
     ),
     catalog("pg_user_mapping", 1418, "oid oid, umuser oid, umserver oid, umoptions text[]"),
     catalog(

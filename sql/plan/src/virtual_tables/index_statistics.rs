@@ -41,6 +41,7 @@ system_table! {
         "idx_scan" "int8" = count(scans);
         "idx_tup_read" "int8" = Value::Null;
         "idx_tup_fetch" "int8" = Value::Null;
+        "last_idx_scan" "timestamptz" = Value::Null;
     }
 }
 

@@ -50,6 +50,12 @@ pub(super) fn column_origin(sources: &Sources<'_>, oid: u32, column: Option<&Col
 pub(super) fn constraint_origin(sources: &Sources<'_>, table: &Table, constraint: &Constraint<'_>) -> (bool, i32) {
     match constraint {
         _ if parent_constraint(sources, table, constraint).is_some() => (false, 1),
+        Constraint::NotNull { column, .. } => {
+            let column = table.column_by_id(*column);
+            let parents = sources.catalog.parents_of(table).into_iter().chain(sources.catalog.parent_of(table));
+            let count = parents.filter(|it| it.column(&column.name).is_some_and(|at| it.columns[at].not_null)).count();
+            (count == 0 || (table.parent.is_none() && table.is_local_column(column.id)), count as i32)
+        }
         Constraint::Check(check) => (
             !table.inheritance.nonlocal_checks.contains(&check.id),
             sources.catalog.check_sources(table, &check.name) as i32,

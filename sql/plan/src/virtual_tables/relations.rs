@@ -180,6 +180,7 @@ system_table! {
         });
         "relpartbound" "text" =
             relation.table.and_then(|table| sources.catalog.partition_bound_text(table, sources.context.format()));
+        "relallfrozen" "int4" = 0;
     }
 }
 

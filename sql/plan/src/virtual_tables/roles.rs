@@ -117,6 +117,9 @@ system_table! {
         "member" "oid" = Value::Oid(member.oid);
         "grantor" "oid" = Value::Oid(oids::USER);
         "admin_option" "bool" = *admin;
+        "oid" "oid" = Value::Oid(oids::function(format!("{} {role}", member.oid).as_bytes()));
+        "inherit_option" "bool" = member.inherits;
+        "set_option" "bool" = true;
     }
 }
 

@@ -87,7 +87,18 @@ impl Selection {
     /// Adds the objects for the names that match a pattern.
     pub(crate) fn add_names(&mut self, catalog: &Catalog, key: Key, pattern: &NamePattern) {
         match key {
-            Key::ConstraintName => self.add_stored(catalog, key, catalog.owners_of_constraints(pattern)),
+            Key::ConstraintName => {
+                // The names of NOT NULL constraints are not indexed.
+                let may_be_default = pattern.as_exact().is_none_or(|name| name.ends_with("_not_null"));
+                let candidates = catalog.tables().filter(|table| may_be_default || !table.not_null_names.is_empty());
+                let of_not_null =
+                    candidates.filter(|table| table.not_null_constraints().any(|it| pattern.matches(it.name())));
+                self.add_stored(
+                    catalog,
+                    key,
+                    catalog.owners_of_constraints(pattern).into_iter().chain(of_not_null.map(|table| table.id)),
+                )
+            }
             Key::TypeName => {
                 let built_in = built_in_types().filter(|ty| pattern.matches(&ty.internal_name()));
                 self.types.extend(built_in.map(|ty| ty.oid()));

@@ -52,6 +52,9 @@ system_table! {
         "datacl" "text[]" = sources.database_acl(&database.name).map(|acl| {
             Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Database)
         });
+        "dathasloginevt" "bool" = false;
+        "datlocale" "text" = Value::Null;
+        "daticurules" "text" = Value::Null;
     }
 }
 

@@ -86,5 +86,8 @@ system_table! {
         "most_common_elems" "text[]" = Value::Null;
         "most_common_elem_freqs" "float4[]" = Value::Null;
         "elem_count_histogram" "float4[]" = Value::Null;
+        "range_length_histogram" "text[]" = Value::Null;
+        "range_empty_frac" "float4" = Value::Null;
+        "range_bounds_histogram" "text[]" = Value::Null;
     }
 }

@@ -36,6 +36,8 @@ impl Editor<'_> {
     /// The changes that a statement asks for on one object, as the owner would make them.
     fn requested(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<Granted>, Error> {
         let mut all = Vec::new();
+        let all_with_maintain =
+            !grant.gives || (self.context.settings.reports_18() && self.allows(Feature::GrantOptions));
         for grantee in &grant.grantees {
             let to = match grantee {
                 RoleName::Public if grant.gives && grant.of_option => {
@@ -55,7 +57,7 @@ impl Editor<'_> {
             };
             for (written, columns) in &grant.privileges {
                 if columns.is_empty() {
-                    add(None, kind.admit(written.or((!grant.gives).then(|| kind.valid_privileges())))?);
+                    add(None, kind.admit(written.or(all_with_maintain.then(|| kind.valid_privileges())))?);
                 }
                 for name in columns {
                     let only_tables = || invalid_grant("column privileges are only valid for explicitly named tables");
