@@ -207,7 +207,7 @@ impl Runner {
                 Ok(out.into())
             }
             Work::Rows { out, .. } => Ok(out.into()),
-            Work::TopN(best) => Ok(best.finish().into()),
+            Work::TopN(best) => Ok(best.finish()?.into()),
             // A page without rows has no groups, even without GROUP BY.
             Work::Groups(_) if self.passed == 0 => Ok(Bytes::new()),
             Work::Groups(groups) => groups.finish().map(Bytes::from),

@@ -20,8 +20,8 @@ pub(super) struct TopN {
     /// The places of the columns that are returned, and those among them that no key needs.
     places: Vec<usize>,
     other_columns: Columns,
-    /// The keys and the encoded columns of the candidates.
-    rows: Vec<(Row, Vec<u8>)>,
+    /// The keys and the columns of the candidates. Most are beaten later, so only the winners are encoded.
+    rows: Vec<(Row, Row)>,
     /// Whether `rows` begins with `count` sorted rows, the last of which a new one has to beat.
     has_cutoff: bool,
     bytes: usize,
@@ -55,10 +55,9 @@ impl TopN {
             return Ok(self.bytes);
         }
         row.decode(&self.other_columns)?;
-        let mut encoded = Vec::new();
-        self.places.iter().try_for_each(|place| put(&row.values[*place], &mut encoded))?;
-        self.bytes += encoded.len() + row_memory(&self.scratch);
-        self.rows.push((std::mem::take(&mut self.scratch), encoded));
+        let columns = Vec::from_iter(self.places.iter().map(|place| row.values[*place].clone()));
+        self.bytes += row_memory(&columns) + row_memory(&self.scratch);
+        self.rows.push((std::mem::take(&mut self.scratch), columns));
         if self.rows.len() == 2 * self.count {
             self.prune();
         }
@@ -69,11 +68,13 @@ impl TopN {
         self.rows.sort_by(|a, b| compare(&a.0, &b.0, &self.order));
         self.rows.truncate(self.count);
         self.has_cutoff = self.rows.len() == self.count;
-        self.bytes = self.rows.iter().map(|(keys, encoded)| encoded.len() + row_memory(keys)).sum();
+        self.bytes = self.rows.iter().map(|(keys, columns)| row_memory(columns) + row_memory(keys)).sum();
     }
 
-    pub(super) fn finish(mut self) -> Vec<u8> {
+    pub(super) fn finish(mut self) -> Result<Vec<u8>, Error> {
         self.prune();
-        self.rows.into_iter().flat_map(|(_, encoded)| encoded).collect()
+        let mut encoded = Vec::with_capacity(self.bytes);
+        self.rows.iter().flat_map(|(_, columns)| columns).try_for_each(|value| put(value, &mut encoded))?;
+        Ok(encoded)
     }
 }

@@ -28,7 +28,7 @@ enum Datum<'a> {
     NegativeInfinity,
     Text(&'a str),
     Char(&'a str),
-    Bytes(&'a [u8]),
+    Bytes(#[serde(serialize_with = "at_once")] &'a [u8]),
     Date(i32),
     Time(i64),
     Timestamp(i64),
@@ -38,9 +38,14 @@ enum Datum<'a> {
     Oid(u32),
     Array(Type, Vec<Value>),
     /// A value in its on-disk format.
-    Stored(Type, &'a [u8]),
+    Stored(Type, #[serde(serialize_with = "at_once")] &'a [u8]),
     ShapedArray(Type, Vec<Value>, Vec<Dimension>),
     Record(Type, Vec<Value>),
+}
+
+/// The same form as that of a slice, which would be written byte by byte.
+fn at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 impl Serialize for Value {

@@ -210,11 +210,10 @@ impl Encoding for DenseVector {
         out.reserve(4 + size_of_val(&self.elements[..]));
         out.put_u16(self.elements.len() as u16);
         out.put_u16(0);
-        for element in &self.elements {
-            match self.kind {
-                Extended::HalfVec => out.put_u16(f16::from_f32(*element).to_bits()),
-                _ => out.put_f32(*element),
-            }
+        if self.kind == Extended::HalfVec {
+            self.elements.iter().for_each(|element| out.put_u16(f16::from_f32(*element).to_bits()));
+        } else {
+            out.put_slice(Vec::from_iter(self.elements.iter().map(|element| element.to_be_bytes())).as_flattened());
         }
         Ok(())
     }
