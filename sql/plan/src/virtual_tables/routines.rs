@@ -1,10 +1,13 @@
-//! User-defined routines in `information_schema`: `routines` and `parameters`.
+//! Routines in `information_schema`: `routines` and `parameters`.
 
 use super::information_schema::{TypeColumns, yes};
 use super::{Definition, Sources, system_table};
 use crate::catalog::{Object, Routine, RoutineParameter, SignatureType};
 use crate::functions::parameter_default;
+use crate::functions::{Volatility, listed};
+use crate::parse::ddl::PseudoType;
 use crate::parse::ddl::{Language, RoutineBody, RoutineKind, RoutineVolatility};
+use crate::types::Type;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&ROUTINES, &PARAMETERS];
@@ -60,17 +63,63 @@ fn parameters<'a>(sources: &Sources<'a>) -> Vec<(&'a Routine, i32, &'a RoutinePa
     all.collect()
 }
 
+/// A row of `routines`.
+struct Listed<'a> {
+    schema: &'a str,
+    name: &'a str,
+    oid: u32,
+    /// `None` for an aggregate.
+    kind: Option<RoutineKind>,
+    is_immutable: bool,
+    is_strict: bool,
+    /// `None` for a built-in function.
+    routine: Option<&'a Routine>,
+}
+
+fn all_listed<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Listed<'a>, Option<TypeName<'a>>)> {
+    let defined = routines(sources).map(|it| {
+        let listed = Listed {
+            schema: &it.schema.name,
+            name: &it.name,
+            oid: it.id,
+            kind: it.composition.is_none().then_some(it.kind),
+            is_immutable: it.volatility == RoutineVolatility::Immutable,
+            is_strict: it.is_strict,
+            routine: Some(it),
+        };
+        (listed, result(sources, it))
+    });
+    // A lookup by schema selects system tables only if that schema is a system schema.
+    let has_system_schema = sources.selected_built_ins().is_none_or(|selected| !selected.is_empty());
+    let built_in = listed().take_while(move |_| has_system_schema).filter(|it| it.extension().is_none()).map(|it| {
+        let result = match PseudoType::from_oid(it.result.oid()) {
+            Some(pseudo) => Some(SignatureType::Pseudo(pseudo)),
+            None => Type::from_oid(it.result.oid()).map(SignatureType::BuiltIn),
+        };
+        let listed = Listed {
+            schema: "pg_catalog",
+            name: it.name,
+            oid: it.oid(),
+            kind: (!it.is_aggregate()).then_some(RoutineKind::Function),
+            is_immutable: it.volatility() == Volatility::Immutable,
+            is_strict: it.is_strict(),
+            routine: None,
+        };
+        (listed, result.and_then(|ty| type_name(sources, &ty)))
+    });
+    defined.chain(built_in)
+}
+
 system_table! {
     ROUTINES = "information_schema"."routines"(13195, PerObject(1)),
-    |sources| routines(sources).map(|routine| (routine, result(sources, routine))),
-    |(routine, ty)| {
+    |sources| all_listed(sources), |(it, ty)| {
         "specific_catalog" "name" = sources.database;
-        "specific_schema" "name" by SchemaName = &*routine.schema.name;
-        "specific_name" "name" = format!("{}_{}", routine.name, routine.id);
+        "specific_schema" "name" by SchemaName = it.schema;
+        "specific_name" "name" = format!("{}_{}", it.name, it.oid);
         "routine_catalog" "name" = sources.database;
-        "routine_schema" "name" by SchemaName = &*routine.schema.name;
-        "routine_name" "name" = routine.name.as_str();
-        "routine_type" "varchar" = routine.composition.is_none().then(|| routine.kind.word().to_uppercase());
+        "routine_schema" "name" by SchemaName = it.schema;
+        "routine_name" "name" = it.name;
+        "routine_type" "varchar" = it.kind.map(|kind| kind.word().to_uppercase());
         "data_type" "varchar" = ty.as_ref().map(|ty| ty.data_type.as_str());
         "character_maximum_length" "int4" = Value::Null;
         "character_octet_length" "int4" = Value::Null;
@@ -84,16 +133,18 @@ system_table! {
         "type_udt_schema" "name" = ty.as_ref().map(|ty| ty.schema);
         "type_udt_name" "name" = ty.as_ref().map(|ty| ty.name.as_str());
         "dtd_identifier" "name" = ty.as_ref().map(|_| "0");
-        "routine_body" "varchar" = if routine.language == Language::Sql { "SQL" } else { "EXTERNAL" };
-        "routine_definition" "varchar" = sources.rights.owns(&routine.acl).then(|| source(routine));
+        "routine_body" "varchar" =
+            if it.routine.is_some_and(|it| it.language == Language::Sql) { "SQL" } else { "EXTERNAL" };
+        "routine_definition" "varchar" = it.routine.filter(|it| sources.rights.owns(&it.acl)).map(source);
         "external_name" "varchar" = Value::Null;
-        "external_language" "varchar" = routine.language.name().to_uppercase();
+        "external_language" "varchar" = it.routine.map_or("internal", |it| it.language.name()).to_uppercase();
         "parameter_style" "varchar" = "GENERAL";
-        "is_deterministic" "varchar" = yes(routine.volatility == RoutineVolatility::Immutable);
+        "is_deterministic" "varchar" = yes(it.is_immutable);
         "sql_data_access" "varchar" = "MODIFIES";
-        "is_null_call" "varchar" = ty.as_ref().map(|_| yes(routine.is_strict));
+        "is_null_call" "varchar" = ty.as_ref().map(|_| yes(it.is_strict));
         "schema_level_routine" "varchar" = "YES";
-        "security_type" "varchar" = if routine.is_security_definer { "DEFINER" } else { "INVOKER" };
+        "security_type" "varchar" =
+            if it.routine.is_some_and(|it| it.is_security_definer) { "DEFINER" } else { "INVOKER" };
         "created" "timestamptz" = Value::Null;
         "last_altered" "timestamptz" = Value::Null;
     }

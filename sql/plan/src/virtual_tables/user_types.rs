@@ -171,8 +171,17 @@ system_table! {
     }
 }
 
+/// PL/pgSQL is always there. Its OID is that of a built-in object, so dumps leave it out.
+fn installed_extensions(sources: &Sources<'_>) -> Vec<Extension> {
+    const PLPGSQL_OID: u32 = 13_496;
+    let (acl, comments) = Default::default();
+    let built_in = Extension { id: PLPGSQL_OID, name: PLPGSQL.to_owned(), schema: None, acl, comments };
+    let built_in = sources.catalog.extension(PLPGSQL).is_none().then_some(built_in);
+    built_in.into_iter().chain(sources.catalog.extensions().map(|extension| Extension::clone(extension))).collect()
+}
+
 system_table! {
-    EXTENSION = "pg_catalog"."pg_extension"(3079), |sources| sources.catalog.extensions(), |extension| {
+    EXTENSION = "pg_catalog"."pg_extension"(3079), |sources| installed_extensions(sources), |extension| {
         "oid" "oid" = Value::Oid(extension.id);
         "extname" "name" = extension.name.as_str();
         "extowner" "oid" = Value::Oid(sources.owner(Some(&extension.acl)).0);
