@@ -42,6 +42,10 @@ impl Editor<'_> {
         timing: Timing,
     ) -> Result<(), Error> {
         self.require_level(Feature::ExclusionConstraints.level(), "EXCLUDE")?;
+        if table.is_partitioned() {
+            let message = "exclusion constraints are not supported on partitioned tables";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
         let index = self.new_index(&table, name, Role::Exclusion, definition).await?;
         let operators =
             symbols.iter().cloned().zip(0..).map(|(symbol, position)| ExclusionOperator { symbol, position });
