@@ -30,6 +30,7 @@ mod dialect;
 mod explain;
 mod index;
 mod insert;
+mod json_members;
 pub mod long_list;
 mod merge;
 mod modifying;
@@ -73,6 +74,7 @@ pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
 pub use insert::Insert;
+pub use json_members::json_member;
 pub use merge::{Merge, MergeAction, MergeClause};
 pub use modifying::{has_modifying_cte, is_modifying, modifying_statement};
 pub use nested_clauses::FrameExclusion;
@@ -336,6 +338,7 @@ impl From<Error> for Stop {
 /// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     cte_clauses::rewrite(tokens);
+    json_members::rewrite(tokens);
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);
     target_subscripts::rewrite(tokens);

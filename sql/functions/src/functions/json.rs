@@ -16,6 +16,7 @@ use crate::extended::json::{Jsonb, Node};
 use crate::value::{Value, mismatch};
 
 pub(super) const LEVEL_4: &[Definition] = &[
+    typed("quorate_json_array(variadic any) -> json", construct::build_array_without_nulls).stable().non_strict(),
     collecting("json_agg_strict(anyelement) -> json", construct::aggregate_without_nulls).stable(),
     collecting("jsonb_agg_strict(anyelement) -> jsonb", construct::aggregate_without_nulls).stable(),
 ];

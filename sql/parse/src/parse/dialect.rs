@@ -499,6 +499,9 @@ impl Dialect for QuorateDialect {
         if string_calls::sees_similar_clause(parser) || sees_operator_as_alias(parser) {
             return Some(Ok(self.prec_unknown()));
         }
+        if super::json_members::is_separator(&parser.peek_token_ref().token) {
+            return Some(Ok(self.prec_unknown() + 1));
+        }
         if is_isnull(parser.peek_token_ref()) {
             return Some(Ok(self.prec_value(Precedence::Is)));
         }

@@ -16,6 +16,7 @@ pub(crate) mod text_results;
 mod aggregates;
 mod composed_routines;
 mod sequences;
+pub(crate) mod sql_json;
 mod system_columns;
 mod tableoid;
 mod user_types;

@@ -10,6 +10,7 @@ use crate::bind::binder::{Binder, Typed};
 use crate::bind::expressions::domains::Declaration;
 use crate::bind::expressions::operators::{all_of, binary_operator, like_operator, unnested};
 use crate::bind::expressions::records::row_items;
+use crate::bind::expressions::sql_json::sql_json_call;
 use crate::bind::name_scope::Clause;
 use crate::bind::writes::triggers::trigger_level;
 use crate::cast::{CastContext, resolve_cast};
@@ -449,6 +450,10 @@ impl Printer<'_> {
     }
 
     fn call(&mut self, call: &ast::Function, bound: &Expr, result: &Type) -> Option<String> {
+        // The SQL/JSON forms are shown as they were written.
+        if sql_json_call(call).is_some() {
+            return None;
+        }
         let name = fold(call.name.0.last()?.as_ident()?);
         let FunctionArguments::List(list) = &call.args else { return Some(name.to_uppercase()) };
         let routine = self.binder.called_routine(call, bound);

@@ -297,3 +297,13 @@ pub(super) fn aggregate_object(context: Context<'_>, function: &FunctionSig, a: 
     }
     writer.finish(" }", function)
 }
+
+/// `JSON_ARRAY(… ABSENT ON NULL)`
+pub(super) fn build_array_without_nulls(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+    let mut writer = Writer::new(context, "[");
+    for (written, (n, value)) in a.iter().enumerate().filter(|(_, value)| !value.is_null()).enumerate() {
+        writer.separate(written, ", ");
+        writer.value(value, argument_type(function, n))?;
+    }
+    writer.finish("]", function)
+}

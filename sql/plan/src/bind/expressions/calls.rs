@@ -5,6 +5,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use super::collation::{Collation, with_collation};
 use super::literals::or_empty;
 use super::records::row_items;
+use super::sql_json::has_members;
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::name_scope::Clause;
@@ -280,8 +281,15 @@ impl Binder<'_> {
         }
     }
 
-    fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
-        let called = self.called_name(&function.name)?;
+    pub(super) fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
+        // A database's own function keeps its name, unless the syntax is not that of a call.
+        let called = match self.called_name(&function.name) {
+            Ok(called) if !called.routines.is_empty() && !has_members(function) => called,
+            called => match self.sql_json(function)? {
+                Some(value) => return Ok(value),
+                None => called?,
+            },
+        };
         if !called.routines.is_empty()
             && let Some(call) = self.routine_or_function(&called, function)?
         {

@@ -6,6 +6,7 @@ use super::direction;
 use crate::bind::binder::Typed;
 use crate::bind::expressions::operators::unnested;
 use crate::bind::expressions::records::{is_all_fields, row_items};
+use crate::bind::expressions::sql_json::sql_json_call;
 use crate::catalog::definition::qualified_name;
 use crate::functions::{BinaryOp, overloads};
 use crate::keywords::quote_ident;
@@ -389,6 +390,9 @@ impl Printer<'_> {
     }
 
     fn function(&mut self, expr: &ast::Expr, call: &ast::Function) -> Option<String> {
+        if sql_json_call(call).is_some() {
+            return None;
+        }
         let name = fold(call.name.0.last()?.as_ident()?);
         let list = match &call.args {
             FunctionArguments::None => return Some(name.to_uppercase()),
