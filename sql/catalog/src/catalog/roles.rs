@@ -265,6 +265,11 @@ impl Rights {
         denied(format!("permission denied for {} {name}", kind.word()))
     }
 
+    /// 42501 unless it [maintains](Rights::maintains) a relation.
+    pub fn require_maintainer(&self, acl: &Acl, kind: &str, name: &str) -> Result<(), Error> {
+        if self.maintains(acl) { Ok(()) } else { self.require_owner(acl, kind, name) }
+    }
+
     /// 42501 unless it owns an object.
     pub fn require_owner(&self, acl: &Acl, kind: &str, name: &str) -> Result<(), Error> {
         if self.owns(acl) { Ok(()) } else { Err(denied(format!("must be owner of {kind} {name}"))) }

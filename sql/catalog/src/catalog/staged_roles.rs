@@ -44,7 +44,13 @@ impl StagedRoles {
         let result = self.over(current);
         let is_unchanged = self.0.iter().all(|(name, [old, _])| current.all.get(name) == old.as_ref());
         let is_dropped = |name: &String| result.get(name).is_none();
-        if !is_unchanged || result.all.values().any(|role| role.member_of.keys().any(is_dropped)) {
+        let is_in_cycle = |name: &String| {
+            result.get(name).is_some_and(|role| role.member_of.keys().any(|of| result.above(of, false).contains(name)))
+        };
+        if !is_unchanged
+            || self.0.keys().any(is_in_cycle)
+            || result.all.values().any(|role| role.member_of.keys().any(is_dropped))
+        {
             return Err(Error::retry("a role was changed by a concurrent transaction"));
         }
         let changed = self.0.iter().filter(|(_, [old, new])| old != new);

@@ -1,5 +1,6 @@
 //! The grammar of CREATE AGGREGATE and CREATE OPERATOR, and of the names that other statements give their objects.
 
+use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
 use super::ddl::{
@@ -34,6 +35,12 @@ fn required<T>(value: Option<T>, message: &str) -> Result<T, Error> {
 
 fn unnamed(ty: WrittenType) -> ParameterDefinition {
     ParameterDefinition { name: None, mode: None, ty, default: None }
+}
+
+/// Whether a symbol between two operands is read as one binary operator with that symbol.
+fn is_one_operator(symbol: &str) -> bool {
+    matches!(super::parse_expression(&format!("a {symbol} b")), Ok(Expr::BinaryOp { left, op, right })
+   if matches!((&*left, &*right), (Expr::Identifier(_), Expr::Identifier(_))) && op.to_string() == symbol)
 }
 
 impl Reader<'_> {
@@ -156,6 +163,10 @@ impl Reader<'_> {
     /// The rest of CREATE OPERATOR.
     pub(super) fn create_operator(&mut self) -> Result<CreateOperator, Stop> {
         let name = self.operator_symbol()?;
+        if !is_one_operator(&name.name) {
+            let hint = "Statements read it as other operators. Choose another symbol.";
+            return Err(Error::unsupported(format_args!("the operator symbol {}", name.name), hint).into());
+        }
         let (mut left, mut right, mut function, mut hints) = (None, None, None, Vec::new());
         self.definition(|reader, option| {
             match &option[..] {

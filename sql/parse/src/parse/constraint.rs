@@ -208,6 +208,7 @@ impl Reader<'_> {
             }
             (Rule::UniqueUsingIndex(_), true, _) => ("DEFERRABLE with USING INDEX", "Name the columns."),
             (Rule::Check(_), true, _) => ("a DEFERRABLE check constraint", "Leave DEFERRABLE out."),
+            (Rule::NotNull(_), ..) if is_private => ("NO INHERIT on a NOT NULL constraint", "Use a NO INHERIT check."),
             (Rule::NotNull(_), true, _) | (Rule::NotNull(_), _, false) => {
                 ("DEFERRABLE or NOT VALID on a NOT NULL constraint", "Use CHECK (column IS NOT NULL) NOT VALID.")
             }

@@ -62,6 +62,14 @@ pub(super) fn repair_operators(tokens: &mut Vec<TokenWithSpan>) {
                 (second.token, third.token, has_joined) = (Token::EOF, Token::EOF, true);
             }
             [first, second, ..]
+                if matches!((&first.token, &second.token), (Token::DoubleEq, Token::Eq) | (Token::Mul, Token::Mul))
+                    && first.span.end == second.span.start =>
+            {
+                (first.token, first.span.end) =
+                    (Token::CustomBinaryOperator(format!("{first}{second}")), second.span.end);
+                (second.token, has_joined) = (Token::EOF, true);
+            }
+            [first, second, ..]
                 if first.token == Token::Question
                     && matches!(second.token, Token::AtArrow | Token::ArrowAt | Token::AtSign | Token::Tilde)
                     && first.span.end == second.span.start =>

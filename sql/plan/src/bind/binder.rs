@@ -94,6 +94,8 @@ pub struct Binder<'a> {
     pub tables: Vec<Arc<Table>>,
     /// The ids of the tables that are named more than once.
     pub(crate) repeated_tables: Vec<u32>,
+    /// The number of subqueries in FROM so far that have no alias.
+    pub(crate) unnamed_subqueries: u32,
     /// The next WITH clause is that of the statement itself.
     pub(crate) is_top_level: bool,
     /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
@@ -183,6 +185,7 @@ impl<'a> Binder<'a> {
             prerequisites: Vec::new(),
             tables: Vec::new(),
             repeated_tables: Vec::new(),
+            unnamed_subqueries: 0,
             is_top_level: false,
             returned_xmax: None,
             routines: Vec::new(),

@@ -66,7 +66,7 @@ pub(super) static TABLES: &[Definition] = &[
         "pg_subscription",
         6100,
         "oid oid, subdbid oid, subskiplsn text, subname name, subowner oid, subenabled bool, subbinary bool, \
-         substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, subslotname name, \
+         substream char, subtwophasestate char, subdisableonerr bool, subconninfo text, subslotname name, \
          subsynccommit text, subpublications text[], subpasswordrequired bool, subrunasowner bool, \
          subfailover bool, suborigin text",
     ),

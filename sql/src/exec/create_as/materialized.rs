@@ -59,7 +59,7 @@ pub(in crate::exec) fn become_view_owner(run: &mut Run) -> Result<(), Error> {
         Change::CreateView(_) => (caller.clone(), None),
         Change::Refresh { name, .. } => {
             let table = find_table(&context.catalog, &*context, name)?;
-            caller.require_owner(&table.acl, table.kind().word(), &table.name)?;
+            caller.require_maintainer(&table.acl, table.kind().word(), &table.name)?;
             (Arc::new(caller.of(table.acl.owner.as_deref().unwrap_or(caller.first_superuser()))?), Some(table.id))
         }
         _ => return Ok(()),

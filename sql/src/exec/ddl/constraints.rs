@@ -76,7 +76,9 @@ impl Editor<'_> {
             AlterOperation::AddConstraint(ConstraintDefinition { rule: Rule::NotNull(column), .. }) => {
                 Some(vec![change(column, true), operation.clone()])
             }
-            AlterOperation::DropConstraint { name, .. } if table.constraint(name).is_none() => {
+            AlterOperation::DropConstraint { name, .. }
+                if self.context.settings.reports_18() && table.constraint(name).is_none() =>
+            {
                 let found = table.not_null_constraints().find(|constraint| constraint.name() == name)?;
                 Some(vec![change(&table.column_by_id(found.columns(table)[0]).name, false)])
             }
@@ -89,7 +91,8 @@ impl Editor<'_> {
     pub(super) async fn add_constraint(&mut self, id: u32, definition: &ConstraintDefinition) -> Result<(), Error> {
         let (mut table, name) = (self.table(id), definition.name.as_deref());
         let valid = definition.valid || self.created == Some(id);
-        if let Some(name) = name {
+        // In PostgreSQL 15 the name of a NOT NULL constraint need not be unique.
+        if let Some(name) = name.filter(|_| !matches!(definition.rule, Rule::NotNull(_))) {
             // Primary keys may share their names, as they could before there were other indexes.
             if let Rule::Unique(_) | Rule::Exclude(..) = definition.rule {
                 self.is_free(&table.schema, name, false)?;

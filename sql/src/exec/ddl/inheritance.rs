@@ -14,6 +14,7 @@ use super::partitions::require_parent_columns;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
+use crate::parse::ddl::OnCommit;
 use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, Filling, Rule};
 
 fn wrong_type(message: impl Into<String>) -> Error {
@@ -191,6 +192,10 @@ impl Editor<'_> {
     }
 
     fn link_to_parent(&mut self, id: u32, parent: &Table) -> Result<(), Error> {
+        // The commit drops such a table without DDL, which would leave the other with a dangling link.
+        if [id, parent.id].into_iter().any(|id| self.context.remembered.temporary.on_commit(id) == OnCommit::Drop) {
+            return Err(Error::unsupported("inheritance with ON COMMIT DROP", "Drop the table yourself."));
+        }
         match (parent.is_temporary(), self.table(id).is_temporary()) {
             (true, false) => {
                 return Err(wrong_type(format!("cannot inherit from temporary relation \"{}\"", parent.name)));

@@ -152,7 +152,7 @@ impl RoutineState {
 
     /// Before a retry: discards the notices of the failed attempt, and undoes its use of cursors.
     pub(crate) fn rewind(&self, checkpoint: &Checkpoint) {
-        if let Some(mut state) = self.state_if_used() {
+        if let Some(mut state) = checkpoint.0.as_ref().map(|_| self.state()).or_else(|| self.state_if_used()) {
             let (cursors, notices) = checkpoint.0.as_deref().cloned().unwrap_or_default();
             state.cursors = cursors;
             state.notices.truncate(notices);

@@ -126,6 +126,9 @@ impl Invocation<'_> {
         let cursors = remembered.routines.checkpoint();
         remembered.forget_transaction();
         remembered.routines.rewind(&cursors);
+        if remembered.coordination.is_used() {
+            Box::pin(remembered.coordination.release_unused()).await;
+        }
         self.transaction.begin_statement(StatementOptions {
             isolation: settings.isolation(),
             lock_timeout: settings.lock_timeout(),

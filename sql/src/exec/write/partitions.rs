@@ -170,7 +170,7 @@ impl Changes<'_> {
     ) -> Result<(), Error> {
         let (run, has_effects) = (self.run, self.has_effects);
         self.writer().generate(&mut new, &run.context)?;
-        let in_old_order = new.clone();
+
         let new = self.in_named_order(new, 1);
         let destination = self.partition_writer()?.route(&new, run)?;
         if !self.before_row(Some(&old), None, transaction).await? {
@@ -180,18 +180,26 @@ impl Changes<'_> {
         let partitions = self.partition_writer()?;
         partitions.current.writer.lock_for_move(&old, &run.context, transaction).await?;
         partitions.current.writer.change(Some(&old), None, &run.context, transaction).await?;
-        partitions.current.writer.note_move(&old.row, &in_old_order, &run.context)?;
+
         if has_effects {
             partitions.current.writer.write_held(transaction).await?;
         }
         partitions.after_row([Some(&old.row), None], run, transaction).await?;
-        let old = partitions.leaf().to_ancestor(&old.row);
+        let (source, old) = (partitions.leaf_of_key(&old.key)?, old.row);
         partitions.enter(destination, run);
         let mut new = partitions.leaf().to_leaf(new);
         if !self.before_row(None, Some(&mut new), transaction).await? {
             return Ok(());
         }
         self.check_policies(true, &mut new, transaction).await?;
+        // Only now is the new key certain, which the foreign keys to the old row must follow.
+        let partitions = self.partition_writer()?;
+        let moved = partitions.leaf().to_ancestor(&new);
+        partitions.enter(source, run);
+        let moved = partitions.leaf().to_leaf(moved);
+        partitions.current.writer.note_move(&old, &moved, &run.context)?;
+        let old = partitions.leaf().to_ancestor(&old);
+        partitions.enter(destination, run);
         self.moved_row = Some(old);
         self.write(None, Some(new), beside, transaction).await
     }

@@ -102,7 +102,11 @@ impl Binder<'_> {
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
                 let plan = self.query(subquery)?;
-                let unnamed = || format!("unnamed_subquery_{}", self.level.relations.len());
+                self.unnamed_subqueries += u32::from(alias.is_none());
+                let unnamed = || match self.unnamed_subqueries {
+                    1 => "unnamed_subquery".to_owned(),
+                    count => format!("unnamed_subquery_{}", count - 1),
+                };
                 let name = alias.as_ref().map_or_else(unnamed, |alias| fold(&alias.name));
                 let mut relation = Relation::of_columns(name, plan.columns.iter());
                 rename(&mut relation, alias.as_ref())?;

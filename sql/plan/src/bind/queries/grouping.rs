@@ -263,7 +263,8 @@ impl Binder<'_> {
                 };
                 keys.exprs.iter().any(|key| matches!(key, Expr::Column(place) if is_it(*place)))
             };
-            !table.key_columns().is_empty() && table.declared_key().iter().all(grouped)
+            // A primary key does not span the children of its table.
+            !table.has_children() && !table.key_columns().is_empty() && table.declared_key().iter().all(grouped)
         };
         (0..self.level.relations.len()).filter(whole).collect()
     }

@@ -26,7 +26,7 @@ pub(crate) fn table_query(binder: &mut Binder<'_>, statement: &Statement) -> Res
             // Other relations are refused when the statement runs.
             let table = binder.table(name)?;
             let Some(view) = table.view.as_ref().filter(|view| view.is_materialized) else { return Ok(None) };
-            binder.context.rights()?.require_owner(&table.acl, table.kind().word(), &table.name)?;
+            binder.context.rights()?.require_maintainer(&table.acl, table.kind().word(), &table.name)?;
             binder.views.invoker = Some(CheckedAs::Owner(table.acl.owner.clone()));
             Some(binder.view_rows(&table, view)?)
         }

@@ -1,6 +1,7 @@
 //! Keeps the partitions of a referenced table ready for its foreign keys: each lists them, and has the index.
 
 use super::Editor;
+use crate::catalog::ForeignKey;
 use crate::catalog::{Address, Constraint, Part, Reference, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
@@ -51,7 +52,9 @@ impl Editor<'_> {
         let catalog = self.catalog();
         for (child, key) in references {
             let link = catalog.link(*child, *key)?;
-            self.check_rows(link.child, &Constraint::Foreign(link.key)).await.map_err(|mut error| {
+            // A key that is NOT VALID must not get new orphans either.
+            let key = ForeignKey { valid: true, ..link.key.clone() };
+            self.check_rows(link.child, &Constraint::Foreign(&key)).await.map_err(|mut error| {
                 if error.code == SqlState::FOREIGN_KEY_VIOLATION {
                     error.message =
                         format!("removing a partition violates foreign key constraint \"{}\"", link.key.name);

@@ -74,9 +74,8 @@ impl Editor<'_> {
         }
         for check in source.checks.iter().filter(|_| like.included.contains(&LikeOption::Constraints)) {
             let (name, rule) = (Some(check.name.clone()), Rule::Check(self.as_written(&check.expression)));
-            let timing = Timing::NotDeferrable;
-            self.add_constraint(id, &ConstraintDefinition { name, rule, timing, valid: true, is_private: false })
-                .await?;
+            let (timing, is_private) = (Timing::NotDeferrable, source.inheritance.private_checks.contains(&check.id));
+            self.add_constraint(id, &ConstraintDefinition { name, rule, timing, valid: true, is_private }).await?;
             let copy = self.table(id).find_constraint(&check.name)?.id();
             copies.push((Part::Constraint(check.id), Part::Constraint(copy)));
         }
