@@ -303,6 +303,7 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let failed = |error: ParserError| Error::syntax(error.to_string());
     let dialect = QuorateDialect::new(text.len());
     let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
+    json_members::rewrite(&mut tokens);
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     dialect::unreserve_names(&mut tokens);
     dialect::repair_operators(&mut tokens);
