@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use futures::future::BoxFuture;
 
 pub mod command;
+mod libpq;
 pub mod printable;
 pub mod prompt;
 pub mod source;

@@ -26,7 +26,7 @@ use tokio::net::TcpStream;
 use tokio_postgres::config::Host;
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
-use crate::printable;
+use crate::{libpq, printable};
 
 /// How long one server may take to accept a connection, unless the URL has `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -135,6 +135,15 @@ impl fmt::Debug for Password {
 
 /// Takes a parameter out of a URL that the library does not know in full; without it, the variable of libpq counts.
 fn take_parameter(url: &mut String, name: &str) -> Option<String> {
+    take_written_parameter(url, name).or_else(|| {
+        let query = url.split_once('?').filter(|(base, _)| base.starts_with("postgres")).map_or(&**url, |url| url.1);
+        // A parameter that is written in another way is left to the library.
+        std::env::var(format!("PG{}", name.replace('_', "").to_uppercase())).ok().filter(|_| !query.contains(name))
+    })
+}
+
+/// Removes `name=value` from a URL, and returns the value.
+pub(crate) fn take_written_parameter(url: &mut String, name: &str) -> Option<String> {
     let (base, query, between) = match url.split_once('?') {
         Some((base, query)) if base.starts_with("postgres") => (format!("{base}?"), query, "&"),
         _ => (String::new(), url.as_str(), " "),
@@ -142,12 +151,7 @@ fn take_parameter(url: &mut String, name: &str) -> Option<String> {
     let (own, others): (Vec<&str>, _) = query
         .split(between)
         .partition(|pair| pair.split_once('=').is_some_and(|(own, value)| own == name && !value.is_empty()));
-    let Some((_, value)) = own.last().and_then(|pair| pair.split_once('=')) else {
-        // What is written in another way is left to the library.
-        return std::env::var(format!("PG{}", name.replace('_', "").to_uppercase()))
-            .ok()
-            .filter(|_| !query.contains(name));
-    };
+    let (_, value) = own.last()?.split_once('=')?;
     let value = percent_encoding::percent_decode_str(value.trim_matches('\'')).decode_utf8_lossy().into_owned();
     *url = base + &others.join(between);
     Some(value)
@@ -158,6 +162,7 @@ impl FromStr for Target {
 
     fn from_str(url: &str) -> Result<Target, Failure> {
         let mut rest = url.to_owned();
+        libpq::take_options(&mut rest)?;
         let [mode, authorities, certificate, key] =
             ["sslmode", "sslrootcert", "sslcert", "sslkey"].map(|name| take_parameter(&mut rest, name));
         if certificate.is_some() != key.is_some() {
@@ -171,6 +176,7 @@ impl FromStr for Target {
         // No error shows a password.
         let url = if url.contains('@') || url.contains("password") { "…" } else { url };
         let config: tokio_postgres::Config = rest.parse().map_err(|error| {
+            let error = libpq::explain(&error);
             Failure::Usage(format!("\"{url}\" is not a database URL, postgres://HOST:PORT/DATABASE: {error}"))
         })?;
         let ports = config.get_ports();
