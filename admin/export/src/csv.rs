@@ -1,7 +1,8 @@
 //! CSV files. An export is the output of COPY. An import reads the file itself, and sends normalized rows to COPY.
 //!
 //! Invariant: a file that COPY accepts as CSV with a header gives the rows that COPY would give, unless an option says
-//! otherwise. Nothing else is guessed: the file either settles a question, or the error names the option that does.
+//! otherwise or its dates are ambiguous and dotted. Nothing else is guessed: the file either settles a question, or the
+//! error names the option that does.
 
 mod decoding;
 mod header;
@@ -46,6 +47,8 @@ pub struct CsvOptions {
     pub decimal: Option<char>,
     /// The order of day, month and year.
     pub date_order: Option<DateOrder>,
+    /// Values that stand for NULL, such as `n/a`.
+    pub null_texts: Vec<String>,
     /// Header names whose columns are not imported.
     pub skipped_columns: Vec<String>,
     /// Rows without any value are never imported as NULLs.

@@ -45,6 +45,9 @@ pub struct ImportArgs {
     /// Order of day, month and year in CSV files. Default: detected from the values.
     #[arg(long, value_name = "ORDER", value_parser = ["dmy", "mdy", "ymd"])]
     pub date_order: Option<String>,
+    /// Read this value in CSV files as NULL, such as n/a; may be repeated.
+    #[arg(long, value_name = "TEXT")]
+    pub null: Vec<String>,
     /// Ignore this column of CSV files; may be repeated.
     #[arg(long, value_name = "NAME")]
     pub skip_column: Vec<String>,

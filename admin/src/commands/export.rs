@@ -32,6 +32,7 @@ fn csv_options(args: &ImportArgs) -> CsvOptions {
             "ymd" => DateOrder::Ymd,
             _ => DateOrder::Mdy,
         }),
+        null_texts: args.null.clone(),
         skipped_columns: args.skip_column.clone(),
         skips_empty_rows: args.skip_empty_rows,
         trims: args.trim,

@@ -49,6 +49,8 @@ impl Evidence {
 struct Survey {
     numbers: Evidence,
     dates: Evidence,
+    /// An ambiguous date has dots. COPY reads the month first, but such dates usually start with the day.
+    has_dotted_date: bool,
     /// COPY would refuse a value or a line as it is.
     needs_conversion: bool,
     /// The first line with a quote in the middle of a value.
@@ -83,6 +85,10 @@ impl Survey {
                 DateClue::Only(_) => &mut self.dates.other,
                 DateClue::Ambiguous { fits_month_first } => {
                     self.needs_conversion |= !fits_month_first;
+                    if !self.has_dotted_date && values::is_dotted(text) {
+                        self.has_dotted_date = true;
+                        self.dates.ambiguous = Some(place());
+                    }
                     &mut self.dates.ambiguous
                 }
                 DateClue::Serial => {
@@ -176,6 +182,9 @@ impl Input {
         if self.options.trims && !text.is_empty() {
             text = Some(text.trim()).filter(|text| !text.is_empty())?;
         }
+        if self.options.null_texts.iter().any(|null| null == text) {
+            return None;
+        }
         Some(text.strip_prefix('\'').filter(|_| self.options.is_spreadsheet).unwrap_or(text))
     }
 
@@ -256,9 +265,10 @@ impl Input {
             }
         };
         let remedy = "-date-order dmy, mdy or ymd";
+        let has_default_order = is_standard && !survey.has_dotted_date;
         self.date_order = match options.date_order {
             Some(order) => order,
-            None if survey.dates.decide(is_standard, "the order of day and month", remedy)? => DateOrder::Dmy,
+            None if survey.dates.decide(has_default_order, "the order of day and month", remedy)? => DateOrder::Dmy,
             None => {
                 if let (None, Some(value)) = (&survey.dates.usual, &survey.dates.ambiguous) {
                     self.notes.push(format!("{value} was read with the month first; otherwise pass {remedy}"));

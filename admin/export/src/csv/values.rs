@@ -97,6 +97,11 @@ pub(super) enum DateClue {
     Serial,
 }
 
+/// Whether dots separate the fields of a date. The dot in a time such as `10:30:00.5` does not count.
+pub(super) fn is_dotted(text: &str) -> bool {
+    text.split([' ', ',']).any(|word| word.split_once('.').is_some_and(|(day, _)| !day.is_empty() && is_digits(day)))
+}
+
 pub(super) fn date_clue(text: &str) -> DateClue {
     let text = text.trim();
     let (days, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));

@@ -78,6 +78,32 @@ fn any_row_settles_the_date_order() {
 }
 
 #[test]
+fn dotted_dates_need_an_order_only_if_the_file_shows_none() {
+    for dates in ["03.04.2025", "03.04.25", "3. 4. 2025", "03.04.2025 10:30", "01/02/2025\n03.04.2025"] {
+        let error = rows(format!("day\n{dates}\n"));
+        assert!(error.contains("-date-order") && error.contains("3."), "{error}");
+    }
+    let order = |dates: &str, date_order| {
+        let options = CsvOptions { date_order, ..CsvOptions::default() };
+        open(format!("day\n{dates}\n").as_bytes(), &options).unwrap().date_order
+    };
+    assert_eq!(order("03.04.2025\n13.04.2025", None), DateOrder::Dmy);
+    assert_eq!(order("03.04.2025\n04.13.2025", None), DateOrder::Mdy);
+    assert_eq!(order("03.04.2025", Some(DateOrder::Mdy)), DateOrder::Mdy);
+    for unaffected in ["04.04.2025", "2025.04.03", "03/04/2025 10:30:00.5", "Apr. 3 2025"] {
+        assert_eq!(order(unaffected, None), DateOrder::Mdy);
+    }
+}
+
+#[test]
+fn chosen_texts_are_null() {
+    let null_texts = vec!["n/a".into(), "-".into()];
+    let options = CsvOptions { null_texts, trims: true, is_spreadsheet: true, ..CsvOptions::default() };
+    let file = "id,full_name,day\nn/a,\"n/a\", - \n-1,N/A,n/a\n2,'n/a,\n";
+    assert_eq!(rows_with(file, &options), "\\N|\\N|\\N\n-1|N/A|\\N\n2|n/a|\\N\n");
+}
+
+#[test]
 fn errors_name_the_place_and_the_remedy() {
     for (file, parts) in [
         ("id;day\n1;01.02.2024\n", ["line 2", "-date-order"]),
