@@ -2,19 +2,26 @@
 //!
 //! There is no list of supported features here, so the result is right for every version of the target.
 
+mod bodies;
+mod stand_in;
+mod suspects;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_shell::wire::Report;
 
-use crate::plan::{LARGE_OBJECTS, Plan, Step, view_of_rule};
+use self::stand_in::StandIn;
+use crate::plan::{LARGE_OBJECTS, Phase, Plan, Step, view_of_rule};
 use crate::session::{Session, identifier};
-use crate::source::Source;
+use crate::source::{Source, read_tsvector_columns};
 use crate::staging::Staging;
-use crate::{Error, describe};
+use crate::{Args, Error, describe};
 
 /// The part of a statement that a report quotes.
 const EXCERPT_CHARS: usize = 200;
+/// The newest PostgreSQL whose stemmers equal the target's.
+const STEMMER_VERSION: u32 = 15;
 
 struct Refusal {
     label: String,
@@ -32,6 +39,25 @@ pub(crate) struct Findings {
     pub(crate) warnings: Vec<String>,
     /// For each entry that failed, the refusal that caused it.
     causes: BTreeMap<u32, usize>,
+    /// The entries that exist only thanks to a stand-in.
+    substitutes: BTreeMap<u32, Substitute>,
+}
+
+/// A table's stand-in, or an object that is built on one.
+#[derive(Clone)]
+struct Substitute {
+    /// The refusal that would make it fail.
+    cause: usize,
+    retyped: Vec<String>,
+    lacks_options: bool,
+}
+
+impl Substitute {
+    /// Whether a statement may have failed only because the stand-in differs from the real table.
+    fn may_explain(&self, sql: &str, report: &Report) -> bool {
+        stand_in::mentions(sql, &self.retyped)
+            || (self.lacks_options && matches!(report.code(), "42809" | "42P17" | "42703" | "42804"))
+    }
 }
 
 fn skip_option(label: &str) -> String {
@@ -50,6 +76,24 @@ fn excerpt(kind: &str, sql: &str) -> String {
     }
 }
 
+fn remedy(step: &Step, report: &Report) -> String {
+    let view = view_of_rule(&step.label);
+    let advice = match (report.code(), step.kind.as_str()) {
+        ("42501", _) => "connect to the grid as a superuser, pass --no-owner and --no-privileges",
+        _ if view.is_some() => "change or drop the view in the source",
+        _ if step.creates.is_none() => "change this property in the source",
+        (_, "INDEX") if !step.sql.starts_with("CREATE UNIQUE") => "replace the index in the source",
+        (_, "INDEX" | "CONSTRAINT" | "CHECK CONSTRAINT" | "FK CONSTRAINT" | "TRIGGER" | "RULE") => {
+            "rewrite it in the source, or enforce the rule in the application"
+        }
+        (_, "EXTENSION") => "remove its uses from the source",
+        (_, "TABLE") => "change the column or option in the source",
+        _ => "change or drop it in the source",
+    };
+    let loss = if step.kind == "TABLE" && step.creates.is_some() { " and its rows" } else { "" };
+    format!("{advice}; or leave it{loss} out with {}", skip_option(view.as_ref().unwrap_or(&step.label)))
+}
+
 impl Findings {
     pub(crate) fn has_refusals(&self) -> bool {
         !self.refusals.is_empty()
@@ -60,10 +104,46 @@ impl Findings {
         self.refusals.len() - 1
     }
 
+    /// Records a statement that succeeded, perhaps only because of a stand-in.
+    fn accept(&mut self, step: &Step) {
+        if let Some(substitute) = step.dependencies.iter().find_map(|id| self.substitutes.get(id)).cloned() {
+            self.refusals[substitute.cause].dependents.push(step.label.clone());
+            self.substitutes.extend(step.creates.map(|id| (id, substitute)));
+        }
+    }
+
+    /// Records the stand-in for the table of `step`, which has failed with `report`.
+    fn substitute(&mut self, step: &Step, report: &Report, stand_in: StandIn) {
+        let Some((id, cause)) = step.creates.and_then(|id| self.causes.remove_entry(&id)) else { return };
+        let has_failed_dependency = step.dependencies.iter().any(|id| self.causes.contains_key(id));
+        let mut own = (self.refusals[cause].label == step.label).then_some(cause);
+        for part in &stand_in.refused {
+            let is_undefined = matches!(part.report.code(), "42704" | "42883" | "42P01" | "3F000");
+            if has_failed_dependency && is_undefined {
+                continue;
+            }
+            let reason = format!("{}\n  In:     {}", describe(&part.report), excerpt(&step.kind, &part.sql));
+            match own {
+                // The reason so far quotes the start of the whole statement.
+                Some(own) if self.refusals[own].reason.ends_with(&excerpt(&step.kind, &step.sql)) => {
+                    let is_same = part.report.field(b'M') == report.field(b'M');
+                    let first = &mut self.refusals[own].reason;
+                    *first = if is_same { reason } else { format!("{first}\n  Reason: {reason}") };
+                }
+                Some(own) => self.refusals[own].reason += &format!("\n  Reason: {reason}"),
+                None => own = Some(self.refuse(step.label.clone(), reason, remedy(step, &part.report))),
+            }
+        }
+        let StandIn { retyped, lacks_options, .. } = stand_in;
+        self.substitutes.insert(id, Substitute { cause: own.unwrap_or(cause), retyped, lacks_options });
+    }
+
     fn add(&mut self, step: &Step, report: &Report) {
         let message = report.field(b'M').unwrap_or_default();
         let role = message.strip_prefix("role \"").and_then(|rest| rest.strip_suffix("\" does not exist"));
-        let cause = step.dependencies.iter().find_map(|id| self.causes.get(id).copied()).or_else(|| {
+        let mut substitutes = step.dependencies.iter().filter_map(|id| self.substitutes.get(id));
+        let inherited = substitutes.find(|substitute| substitute.may_explain(&step.sql, report)).map(|it| it.cause);
+        let cause = step.dependencies.iter().find_map(|id| self.causes.get(id).copied()).or(inherited).or_else(|| {
             let role = role?;
             let label = format!("ROLE {role}");
             Some(self.refusals.iter().position(|refusal| refusal.label == label).unwrap_or_else(|| {
@@ -82,25 +162,7 @@ impl Findings {
             }
             None => {
                 let reason = format!("{}\n  In:     {}", describe(report), excerpt(&step.kind, &step.sql));
-                let view = view_of_rule(&step.label);
-                let advice = match (report.code(), step.kind.as_str()) {
-                    ("42501", _) => "connect to the grid as a superuser, pass --no-owner and --no-privileges",
-                    _ if view.is_some() => "change or drop the view in the source",
-                    _ if step.creates.is_none() => "change this property in the source",
-                    (_, "INDEX") if !step.sql.starts_with("CREATE UNIQUE") => "replace the index in the source",
-                    (_, "INDEX" | "CONSTRAINT" | "CHECK CONSTRAINT" | "FK CONSTRAINT" | "TRIGGER" | "RULE") => {
-                        "rewrite it in the source, or enforce the rule in the application"
-                    }
-                    (_, "EXTENSION") => "remove its uses from the source",
-                    (_, "TABLE") => "change the column or option in the source",
-                    _ => "change or drop it in the source",
-                };
-                let loss = if step.kind == "TABLE" && step.creates.is_some() { " and its rows" } else { "" };
-                let remedy = format!(
-                    "{advice}; or leave it{loss} out with {}",
-                    skip_option(view.as_ref().unwrap_or(&step.label))
-                );
-                self.refuse(step.label.clone(), reason, remedy)
+                self.refuse(step.label.clone(), reason, remedy(step, report))
             }
         };
         self.causes.extend(step.creates.map(|id| (id, cause)));
@@ -122,9 +184,9 @@ impl fmt::Display for Findings {
     }
 }
 
-/// Runs a statement, and returns the target's objection. A failure of the grid is an error, not a finding.
-async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Error> {
-    match session.define(sql).await {
+/// The target's objection to a statement. A failure of the grid is an error, not a finding.
+fn objection(result: Result<(), Error>) -> Result<Option<Report>, Error> {
+    match result {
         Err(Error::Statement { report, .. }) if !matches!(report.code().get(..2), Some("08" | "40" | "57" | "58")) => {
             Ok(Some(report))
         }
@@ -132,20 +194,81 @@ async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Err
     }
 }
 
-/// Removes the optional steps that the target refuses. Leaves the scratch database for the caller to discard.
-pub(crate) async fn run(plan: &mut Plan, source: &Source, staging: &mut Staging) -> Result<Findings, Error> {
-    let mut findings = Findings::default();
-    let (mut session, has_ctype) = staging.create(&source.ctype).await?;
-    let mut refused = BTreeSet::new();
-    for step in &plan.steps {
-        let Some(report) = attempt(&mut session, &step.sql).await? else { continue };
+async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Error> {
+    objection(session.define(sql, false).await)
+}
+
+/// Runs steps, and adds the labels of the refused ones to `refused`.
+async fn try_steps(
+    steps: &[Step],
+    session: &mut Session,
+    findings: &mut Findings,
+    refused: &mut BTreeSet<String>,
+) -> Result<(), Error> {
+    for step in steps {
+        let Some(report) = attempt(session, &step.sql).await? else {
+            findings.accept(step);
+            continue;
+        };
         let is_first = refused.insert(step.label.clone());
         if !step.is_optional {
             findings.add(step, &report);
         } else if is_first {
             findings.warnings.push(format!("{} is not copied: {}", step.label, describe(&report)));
         }
+        if step.kind == "TABLE"
+            && step.creates.is_some()
+            && let Some(stand_in) = stand_in::create(session, &step.sql).await?
+        {
+            findings.substitute(step, &report, stand_in);
+        }
     }
+    Ok(())
+}
+
+/// Warns of stored lexemes that the target's stemmers may not reproduce.
+async fn tsvector_warnings(args: &Args, plan: &Plan, source: &mut Source) -> Result<Vec<String>, Error> {
+    if source.major_version <= STEMMER_VERSION {
+        return Ok(Vec::new());
+    }
+    let columns = read_tsvector_columns(&mut source.session).await?;
+    let for_generated = if args.accept_recomputed {
+        "They are generated, and get Quorate's stems."
+    } else {
+        "They are generated, so the copy stops if a value differs; pass --accept-recomputed to take Quorate's stems."
+    };
+    let for_plain = "Searches can miss such rows until you compute these columns again, with UPDATE and to_tsvector.";
+    let warning = |(is_generated, remedy)| {
+        let names = columns.iter().filter(|[oid, _, generated]| plan.creates(oid) && generated == is_generated);
+        let names = Vec::from_iter(names.map(|[_, name, _]| name.as_str())).join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "PostgreSQL {} may stem a few words differently from Quorate, which affects these tsvector columns: \
+                 {names}. {remedy}",
+                source.major_version
+            )
+        })
+    };
+    Ok([("f", for_plain), ("t", for_generated)].into_iter().filter_map(warning).collect())
+}
+
+/// Removes the optional steps that the target refuses. Leaves the scratch database for the caller to discard.
+pub(crate) async fn run(
+    args: &Args,
+    plan: &mut Plan,
+    source: &mut Source,
+    staging: &mut Staging,
+) -> Result<Findings, Error> {
+    let (mut findings, mut refused) = (Findings::default(), BTreeSet::new());
+    let (mut session, has_ctype) = staging.create(&source.ctype).await?;
+    let (early, late) = plan.steps.split_at(plan.steps.partition_point(|step| step.phase < Phase::AfterRows));
+    try_steps(early, &mut session, &mut findings, &mut refused).await?;
+    if !args.no_row_check {
+        let mut target = staging.connect_to_load().await?;
+        suspects::run(plan, source, &mut target, &mut findings).await?;
+        target.close().await;
+    }
+    try_steps(late, &mut session, &mut findings, &mut refused).await?;
     plan.steps.retain(|step| !(step.is_optional && refused.contains(&step.label)));
     findings.warnings.extend_from_slice(&source.settings.warnings);
     for [oid, object, owner, privileges] in &source.revoked_from_owners {
@@ -166,11 +289,11 @@ pub(crate) async fn run(plan: &mut Plan, source: &Source, staging: &mut Staging)
              SET default_transaction_read_only = off",
         )
         .await?;
-    let failed = BTreeSet::from_iter(findings.causes.keys().copied());
-    for step in plan.steps.iter().filter(|step| matches!(step.kind.as_str(), "FUNCTION" | "PROCEDURE")) {
-        if step.creates.is_some_and(|id| !failed.contains(&id))
-            && let Some(report) = attempt(&mut routines, &step.sql.replacen("CREATE ", "CREATE OR REPLACE ", 1)).await?
-        {
+    let is_created = |step: &&Step| step.creates.is_some_and(|id| !findings.causes.contains_key(&id));
+    let created = plan.steps.iter().filter(|step| matches!(step.kind.as_str(), "FUNCTION" | "PROCEDURE"));
+    let created = Vec::from_iter(created.filter(is_created));
+    for step in &created {
+        if let Some(report) = attempt(&mut routines, &step.sql.replacen("CREATE ", "CREATE OR REPLACE ", 1)).await? {
             findings.warnings.push(format!(
                 "{} can be created, but may fail when called: {}",
                 step.label,
@@ -178,6 +301,7 @@ pub(crate) async fn run(plan: &mut Plan, source: &Source, staging: &mut Staging)
             ));
         }
     }
+    findings.warnings.extend(bodies::warnings(&created, &mut source.session, &mut routines).await?);
     routines.close().await;
 
     for table in source.tables.iter().filter(|table| table.hides_rows && plan.creates(&table.oid)) {
@@ -196,6 +320,7 @@ pub(crate) async fn run(plan: &mut Plan, source: &Source, staging: &mut Staging)
              \"a\". Add an ICU collation to the columns or queries whose order matters."
         ));
     }
+    findings.warnings.extend(tsvector_warnings(args, plan, source).await?);
     if !has_ctype {
         findings.warnings.push(format!(
             "LC_CTYPE {} is not available, so upper, lower and ILIKE will follow Unicode's default rules.",

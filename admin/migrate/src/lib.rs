@@ -2,13 +2,14 @@
 //!
 //! 1. `source` opens one read-only snapshot, and `dump` turns pg_dump's output for it into statements.
 //! 2. `check` tries them all in a scratch database, so a refusal comes before any row is copied.
-//! 3. `rows` copies and verifies the tables in a `staging` database, which gets the requested name last.
+//! 3. `load` fills a `staging` database, which gets the requested name last. `rows` copies and verifies each table.
 //!
 //! Invariants: the source is only read. A database with the requested name is complete. No password appears in a
 //! message or on a command line.
 
 mod check;
 mod dump;
+mod load;
 mod plan;
 mod retry;
 mod rows;
@@ -16,6 +17,7 @@ mod session;
 mod settings;
 mod source;
 mod staging;
+mod tokens;
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -23,10 +25,10 @@ use std::path::PathBuf;
 use quorate_shell::printable;
 use quorate_shell::wire::{Failure, Report, Target};
 
+use crate::load::Load;
 use crate::plan::{Phase, Plan, SETTING};
-use crate::session::{Session, literal};
 use crate::source::Source;
-use crate::staging::Staging;
+use crate::staging::{Progress, Staging};
 
 /// The exit code when the target would refuse an object.
 const EXIT_REFUSED: u8 = 3;
@@ -42,9 +44,21 @@ pub struct Args {
     /// The database to create, as in `quorate sql`. Default: the source's name, at 127.0.0.1:7500
     #[arg(value_name = "URL")]
     pub to: Option<String>,
-    /// Only list the objects that Quorate would refuse
+    /// Only list the objects and rows that Quorate would refuse
     #[arg(long)]
     pub check: bool,
+    /// Do not scan the source's tables for rows that Quorate would refuse
+    #[arg(long)]
+    pub no_row_check: bool,
+    /// The number of tables to copy or index at a time
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub jobs: u8,
+    /// After a failure or Ctrl-C, keep the incomplete database, so that the next run resumes it
+    #[arg(long)]
+    pub keep_incomplete: bool,
+    /// Accept the values that Quorate computes for generated columns, even if they differ from the source's
+    #[arg(long)]
+    pub accept_recomputed: bool,
     /// Leave out an object, named as in the output of --check; may be repeated
     #[arg(long, value_name = "OBJECT")]
     pub skip: Vec<String>,
@@ -109,7 +123,9 @@ pub async fn run(args: Args) -> u8 {
                 outcome = migrate(&args, &from, &mut staging) => outcome,
                 Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("interrupted".to_owned())),
             };
-            if let Err(error) = staging.discard().await {
+            if args.keep_incomplete && staging.is_resumable() {
+                say(&format!("Kept {}. Run the command again to resume.", staging.name()));
+            } else if let Err(error) = staging.discard().await {
                 let name = staging.name();
                 say(&format!("{name} could not be dropped ({error}). The next run without --check drops it."));
             }
@@ -149,6 +165,9 @@ fn endpoints(args: &Args) -> Result<(Target, Target), Error> {
 async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
     staging.prepare(args.check).await?;
     let mut source = Source::open(from).await?;
+    if args.accept_recomputed {
+        source.tables.iter_mut().for_each(|table| table.generated_columns.clear());
+    }
     say(&format!("Reading the schema of {} at {}", from.database, source.session.server()));
     let entries = dump::read(args, from, &source).await?;
     let mut plan = Plan::new(entries, &source, staging.name(), &args.skip)?;
@@ -157,7 +176,7 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     }
 
     say(&format!("Checking {} in a scratch database", counted(plan.steps.len() as u64, "statement")));
-    let findings = check::run(&mut plan, &source, staging).await?;
+    let findings = check::run(args, &mut plan, &mut source, staging).await?;
     staging.discard().await?;
     for step in plan.steps.iter().filter(|step| step.kind == SETTING && step.phase == Phase::BeforeRows) {
         say(&format!("Included: {}", step.label));
@@ -170,27 +189,8 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
         return Ok(0);
     }
 
-    say("Creating the schema");
-    let (mut target, _) = staging.create(&source.ctype).await?;
-    apply(&plan, Phase::BeforeRows, &mut target).await?;
-    let mut total = 0;
-    let tables = Vec::from_iter(source.tables.iter().filter(|table| plan.creates(&table.oid)));
-    for (number, table) in tables.iter().enumerate() {
-        let label = format!("[{}/{}] {}", number + 1, tables.len(), table.name);
-        let copied = rows::copy_and_verify(table, &mut source.session, &mut target, &label).await;
-        total += copied.map_err(|error| error.about(&format!("table {}", table.name)))?;
-    }
-    for sequence in source.sequences.iter().filter(|sequence| plan.creates(&sequence.oid)) {
-        let (name, value) = (literal(&sequence.name), &sequence.last_value);
-        let set = format!("SELECT pg_catalog.setval({name}, {value}, {})", sequence.is_called);
-        target.value_with_retries(&set).await.map_err(|error| error.about(&format!("sequence {}", sequence.name)))?;
-    }
-    let table_count = tables.len();
-    // This releases the source's locks and snapshot.
-    source.session.close().await;
-    say("Creating indexes, constraints and triggers, and refreshing materialized views");
-    apply(&plan, Phase::AfterRows, &mut target).await?;
-    target.close().await;
+    let load = Load { plan: &plan, from, jobs: args.jobs.into() };
+    let (table_count, total) = fill(&load, source, staging).await?;
     let name = staging.publish().await?;
     if !findings.warnings.is_empty() {
         say(&format!(
@@ -202,14 +202,35 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     Ok(0)
 }
 
-async fn apply(plan: &Plan, phase: Phase, target: &mut Session) -> Result<(), Error> {
-    for step in plan.steps.iter().filter(|step| step.phase == phase) {
-        if matches!(step.kind.as_str(), "INDEX" | "CONSTRAINT" | "FK CONSTRAINT" | "MATERIALIZED VIEW DATA")
-            && phase == Phase::AfterRows
-        {
-            say(&format!("  {}", step.label));
+/// Completes the staging database, and returns the numbers of its tables and rows.
+async fn fill(load: &Load<'_>, mut source: Source, staging: &mut Staging) -> Result<(usize, u64), Error> {
+    let fingerprint = load.plan.fingerprint(staging.name(), &source.ctype);
+    let mut leftover = staging.resume(fingerprint).await?;
+    let (mut target, resumed, counts) = loop {
+        let (mut target, resumed) = if let Some((target, progress)) = leftover.take() {
+            (target, Some(progress))
+        } else {
+            say("Creating the schema");
+            let (mut target, _) = staging.create(&source.ctype).await?;
+            load.apply(Phase::BeforeRows, &mut target, false).await?;
+            staging.record(&mut target, fingerprint, Progress::Loading).await?;
+            (target, None)
+        };
+        if let Some(counts) = load.copy_tables(&mut source, staging, &mut target, resumed).await? {
+            break (target, resumed, counts);
         }
-        target.define(&step.sql).await.map_err(|error| error.about(&step.label))?;
-    }
-    Ok(())
+        say("The source has changed since the earlier run, so the copy starts over");
+        target.close().await;
+        staging.discard().await?;
+    };
+    load.set_sequences(&source, &mut target).await?;
+    // This releases the source's locks and snapshot.
+    source.session.close().await;
+    say("Creating indexes, constraints and triggers, and refreshing materialized views");
+    load.build_indexes(staging, &mut target, resumed.is_some()).await?;
+    staging.record(&mut target, fingerprint, Progress::Finishing).await?;
+    load.apply(Phase::AfterRows, &mut target, resumed == Some(Progress::Finishing)).await?;
+    staging.erase_progress(&mut target, fingerprint).await?;
+    target.close().await;
+    Ok(counts)
 }

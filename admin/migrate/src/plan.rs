@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use xxhash_rust::xxh3::xxh3_128;
+
 use crate::Error;
 use crate::dump::Entry;
 use crate::session::identifier;
@@ -16,6 +18,10 @@ pub(crate) const SETTING: &str = "SETTING";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     BeforeRows,
+    /// The `SET` statements for each session that runs the later phases.
+    Settings,
+    /// Builds that need only their own table, so that different tables can be indexed at the same time.
+    Indexes,
     AfterRows,
 }
 
@@ -30,6 +36,8 @@ pub(crate) struct Step {
     /// The ID of the entry whose object this statement creates. Later statements of an entry have none.
     pub(crate) creates: Option<u32>,
     pub(crate) dependencies: Vec<u32>,
+    /// In [`Phase::Indexes`], the source OID of the table, or of the root of its partition tree.
+    pub(crate) table: Option<String>,
     /// If the target refuses it, it is left out with a warning.
     pub(crate) is_optional: bool,
 }
@@ -39,8 +47,8 @@ pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
     /// The labels of the omitted objects.
     pub(crate) skipped: Vec<String>,
-    /// The source OIDs of the relations that the steps create.
-    relations: BTreeSet<String>,
+    /// The entry IDs of the relations that the steps create, by their source OIDs.
+    relations: BTreeMap<String, u32>,
 }
 
 impl Plan {
@@ -48,7 +56,8 @@ impl Plan {
     pub(crate) fn new(entries: Vec<Entry>, source: &Source, database: &str, skip: &[String]) -> Result<Plan, Error> {
         let database = identifier(database);
         let entries = entries.into_iter().map(|entry| retarget(entry, &source.name, &database));
-        let mut plan = Plan::select(entries.collect(), skip);
+        let mut plan = Plan::select(link_owned_sequences(entries.collect()), skip);
+        plan.separate_indexes(&source.roots);
         plan.add_settings(&source.settings.carried, &database, skip);
         plan.skipped.extend(skip.iter().find(|label| *label == LARGE_OBJECTS).cloned());
         match skip.iter().find(|label| !plan.skipped.contains(label)) {
@@ -74,6 +83,7 @@ impl Plan {
                 phase,
                 creates: None,
                 dependencies: Vec::new(),
+                table: None,
                 is_optional,
             };
             if !setting.is_dumped {
@@ -83,7 +93,7 @@ impl Plan {
             }
             // Rows are copied with fixed settings.
             if setting.changes_values() {
-                steps.push(step(set, Phase::AfterRows, true));
+                steps.push(step(set, Phase::Settings, true));
             }
         }
         self.steps.splice(0..0, steps);
@@ -128,7 +138,7 @@ impl Plan {
             let is_key =
                 entry.kind == "CONSTRAINT" && entry.statements.iter().any(|sql| sql.contains(" PRIMARY KEY ("));
             let phase = if entry.is_post_data && !is_key { Phase::AfterRows } else { Phase::BeforeRows };
-            plan.relations.extend(entry.relation);
+            plan.relations.extend(entry.relation.map(|oid| (oid, entry.id)));
             for (index, sql) in entry.statements.into_iter().enumerate() {
                 let is_first = index == 0 && !is_list;
                 let label = if is_first { label.clone() } else { format!("{label} #{}", index + 1) };
@@ -146,6 +156,7 @@ impl Plan {
                     phase,
                     creates,
                     dependencies,
+                    table: None,
                     is_optional: false,
                 });
             }
@@ -156,8 +167,60 @@ impl Plan {
 
     /// Whether a table or sequence of the source is part of the migration.
     pub(crate) fn creates(&self, oid: &str) -> bool {
-        self.relations.contains(oid)
+        self.relations.contains_key(oid)
     }
+
+    /// The label of a relation of the source.
+    pub(crate) fn label_of(&self, oid: &str) -> Option<&str> {
+        let id = *self.relations.get(oid)?;
+        self.steps.iter().find(|step| step.creates == Some(id)).map(|step| step.label.as_str())
+    }
+
+    /// Equal for two runs that create the same schema. `database` is the run's own name for it.
+    pub(crate) fn fingerprint(&self, database: &str, ctype: &str) -> u128 {
+        let steps = self.steps.iter().map(|step| format!("\0{:?} {}", step.phase, step.sql.replace(database, "")));
+        xxh3_128((ctype.to_owned() + &String::from_iter(steps)).as_bytes())
+    }
+
+    /// Moves index builds to their own phase. `roots` maps the OID of each table to that of its topmost parent.
+    fn separate_indexes(&mut self, roots: &BTreeMap<String, String>) {
+        let tables = BTreeMap::from_iter(self.relations.iter().filter_map(|(oid, id)| Some((*id, roots.get(oid)?))));
+        // The table of each entry that is built early, and `None` for the other entries that follow the rows.
+        let mut late = BTreeMap::new();
+        // Once an index of a table has to wait, the table's later ones do too, which keeps their order.
+        let mut held_back = BTreeSet::new();
+        for step in self.steps.iter_mut().filter(|step| step.phase == Phase::AfterRows) {
+            let Some(id) = step.creates else { continue };
+            let own = step.dependencies.iter().find_map(|id| tables.get(id).copied());
+            let is_build = matches!(step.kind.as_str(), "INDEX" | "CONSTRAINT") && !step.sql.ends_with(" NOT VALID;");
+            if is_build && step.dependencies.iter().any(|id| late.get(id).is_some_and(|table| *table != own)) {
+                held_back.extend(own);
+            }
+            let table = own.filter(|table| is_build && !held_back.contains(table));
+            if table.is_some() {
+                (step.phase, step.table) = (Phase::Indexes, table.cloned());
+            }
+            late.insert(id, table);
+        }
+        self.steps.sort_by_key(|step| step.phase);
+    }
+}
+
+/// Makes `ALTER SEQUENCE … OWNED BY` depend on its table, which a dump does not record.
+fn link_owned_sequences(mut entries: Vec<Entry>) -> Vec<Entry> {
+    let name_after = |entry: &Entry, keyword: &str| {
+        let tokens = crate::tokens::split(entry.statements.first()?);
+        let start = tokens.iter().position(|token| token.is_any_of(&[keyword]))?;
+        let [schema, _, table] = tokens.get(start + 1..start + 4)? else { return None };
+        Some((schema.name()?.to_owned(), table.name()?.to_owned()))
+    };
+    let tables = entries.iter().filter(|entry| matches!(entry.kind.as_str(), "TABLE" | "FOREIGN TABLE"));
+    let tables = BTreeMap::from_iter(tables.filter_map(|table| Some((name_after(table, "table")?, table.id))));
+    for entry in entries.iter_mut().filter(|entry| entry.kind == "SEQUENCE OWNED BY") {
+        let table = name_after(entry, "by").and_then(|name| tables.get(&name));
+        entry.dependencies.extend(table);
+    }
+    entries
 }
 
 /// The label of the view whose query has this label.
@@ -219,6 +282,34 @@ mod tests {
     }
 
     #[test]
+    fn a_skipped_table_no_longer_owns_its_sequence() {
+        let entries = link_owned_sequences(vec![
+            entry(1, "TABLE", &[], &["CREATE UNLOGGED TABLE s.\"a.b\" (id integer);"]),
+            entry(2, "SEQUENCE OWNED BY", &[], &["ALTER SEQUENCE s.q OWNED BY s.\"a.b\".id;"]),
+        ]);
+        assert_eq!(Plan::select(entries, &["TABLE n1".to_owned()]).skipped, ["TABLE n1", "SEQUENCE OWNED BY n2"]);
+    }
+
+    #[test]
+    fn only_builds_that_need_nothing_but_their_table_run_in_parallel() {
+        let entries = vec![
+            entry(1, "TABLE", &[], &["CREATE"]),
+            entry(2, "TABLE", &[], &["CREATE"]),
+            entry(3, "TABLE", &[], &["CREATE"]),
+            entry(4, "INDEX", &[1], &["CREATE"]),
+            entry(5, "INDEX", &[2, 4], &["CREATE"]),
+            entry(6, "CONSTRAINT", &[3], &["ADD NOT NULL a NOT VALID;"]),
+            entry(7, "INDEX", &[3, 4], &["CREATE"]),
+            entry(8, "FK CONSTRAINT", &[1, 2], &["ADD"]),
+        ];
+        let mut plan = Plan::select(entries, &[]);
+        plan.separate_indexes(&[("1", "1"), ("2", "1"), ("3", "3")].map(|(a, b)| (a.to_owned(), b.to_owned())).into());
+        let builds = plan.steps.iter().filter(|step| step.phase == Phase::Indexes);
+        let builds = Vec::from_iter(builds.map(|step| (step.label.as_str(), step.table.as_deref())));
+        assert_eq!(builds, [("INDEX n4", Some("1")), ("INDEX n5", Some("1"))]);
+    }
+
+    #[test]
     fn statements_about_the_database_go_to_the_staging_database() {
         let statements = ["CREATE DATABASE shop WITH x;", "ALTER ROLE a IN DATABASE shop SET b TO ' DATABASE shop ';"];
         let entry = retarget(entry(1, "DATABASE", &[], &statements), "shop", "\"new\"");
@@ -252,7 +343,7 @@ mod tests {
             let mut plan = Plan::select(vec![refresh], skip);
             let zone = Setting { name: "TimeZone".into(), value: "Asia/Tokyo".into(), ..Setting::default() };
             plan.add_settings(&[zone], "d", skip);
-            Vec::from_iter(plan.steps.into_iter().filter(|step| step.phase == Phase::AfterRows).map(|step| step.sql))
+            Vec::from_iter(plan.steps.into_iter().filter(|step| step.phase > Phase::BeforeRows).map(|step| step.sql))
         };
         assert_eq!(after_rows(&[]), ["SET \"TimeZone\" = 'Asia/Tokyo'", "REFRESH"]);
         assert_eq!(after_rows(&["SETTING TimeZone".to_owned()]), ["REFRESH"]);

@@ -69,9 +69,9 @@ impl Session {
     /// Runs a statement of a dump, and returns when its effect is complete.
     ///
     /// A dump names every object, and nobody else uses the database. So an object that exists after an attempt with an
-    /// unknown outcome is the result of that attempt.
-    pub(crate) async fn define(&mut self, sql: &str) -> Result<(), Error> {
-        let (mut backoff, mut may_exist) = (Backoff::default(), false);
+    /// unknown outcome is the result of that attempt. `may_exist` says that an earlier run may have made one.
+    pub(crate) async fn define(&mut self, sql: &str, mut may_exist: bool) -> Result<(), Error> {
+        let mut backoff = Backoff::default();
         loop {
             match self.query(sql).await {
                 Ok(_) => return Ok(()),
@@ -90,6 +90,35 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// Runs a statement in a transaction that is rolled back.
+    pub(crate) async fn try_and_roll_back(&mut self, sql: &str, copy_data: Option<&[u8]>) -> Result<(), Error> {
+        let mut backoff = Backoff::default();
+        loop {
+            self.query("BEGIN").await?;
+            let result = self.execute(sql, copy_data).await;
+            self.query("ROLLBACK").await?;
+            match result {
+                Ok(_) => return Ok(()),
+                Err(error) => backoff.pause(error).await?,
+            }
+        }
+    }
+
+    /// Waits until the builds of a killed run have ended or been undone. Returns whether that happened in time.
+    pub(crate) async fn await_abandoned_builds(&mut self) -> Result<bool, Error> {
+        let unfinished = "SELECT count(*) FROM pg_catalog.pg_index JOIN pg_catalog.pg_class c ON c.oid = indexrelid
+            WHERE NOT indisvalid AND relkind = 'i'";
+        self.await_builds().await?;
+        let started = Instant::now();
+        while self.value_with_retries(unfinished).await? != "0" {
+            if started.elapsed() >= PAUSES_MAX {
+                return Ok(false);
+            }
+            tokio::time::sleep(BUILD_POLL_INTERVAL).await;
+        }
+        Ok(true)
     }
 
     async fn await_builds(&mut self) -> Result<(), Error> {

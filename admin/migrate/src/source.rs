@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_shell::wire::Target;
 
 use crate::Error;
-use crate::session::Session;
+use crate::session::{Session, literal};
 use crate::settings::Settings;
 
 pub(crate) const SIDE: &str = "source";
 const OLDEST_VERSION: u32 = 10;
 
 /// The relations that pg_dump includes, as `c`, with their qualified names.
-const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, format('%I.%I', n.nspname, c.relname) AS name
+const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, c.relpages, c.reltoastrelid,
+        format('%I.%I', n.nspname, c.relname) AS name
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' AND NOT EXISTS
         (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')) AS c";
@@ -33,16 +34,54 @@ const REVOKED_FROM_OWNERS: &str = r#"SELECT CASE WHEN class = 'pg_class'::regcla
         WHERE held.grantee IN (0, owner) AND held.privilege_type = usual.privilege_type)
     GROUP BY class, id, rolname ORDER BY 2"#;
 
+/// A table is read in the same order each time, which lets a resumed run keep the first part of it.
+const STABLE_ORDER: &str = "SELECT set_config(name, '0', false) FROM pg_settings
+    WHERE name IN ('synchronize_seqscans', 'max_parallel_workers_per_gather')";
+const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY";
+
+/// Each table with its topmost parent.
+const ROOTS: &str = "WITH RECURSIVE tree (id, root) AS (SELECT oid, oid FROM pg_class
+            WHERE relkind IN ('r', 'p') AND oid NOT IN (SELECT inhrelid FROM pg_inherits)
+        UNION SELECT inhrelid, root FROM tree JOIN pg_inherits ON inhparent = id)
+    SELECT id, min(root) FROM tree GROUP BY id";
+
 /// A table that stores rows. A partitioned table is copied through its partitions.
 pub(crate) struct Table {
     pub(crate) oid: String,
     /// Qualified and quoted, like the columns.
     pub(crate) name: String,
     pub(crate) columns: Vec<String>,
+    /// Empty if their values are not compared.
     pub(crate) generated_columns: Vec<String>,
+    /// The columns of the primary key.
+    pub(crate) key: Vec<String>,
+    /// The approximate size.
+    pub(crate) pages: i64,
     pub(crate) estimated_rows: i64,
     /// Policies limit the rows that the connected role can read.
     pub(crate) hides_rows: bool,
+}
+
+impl Table {
+    /// The columns in the order of [`Table::copy_out`].
+    pub(crate) fn compared_columns(&self) -> impl Iterator<Item = &String> {
+        self.columns.iter().chain(&self.generated_columns)
+    }
+
+    /// Whether a field of [`Table::copy_out`] belongs to the primary key.
+    pub(crate) fn is_key(&self, field: usize) -> bool {
+        self.compared_columns().nth(field).is_some_and(|column| self.key.contains(column))
+    }
+
+    pub(crate) fn copy_out(&self, filter: &str) -> String {
+        let columns = Vec::from_iter(self.compared_columns().map(String::as_str)).join(", ");
+        format!("COPY (SELECT {columns} FROM ONLY {} {filter}) TO STDOUT", self.name)
+    }
+
+    pub(crate) fn copy_in(&self) -> String {
+        let columns = if self.columns.is_empty() { String::new() } else { format!("({})", self.columns.join(", ")) };
+        format!("COPY {} {columns} FROM STDIN", self.name)
+    }
 }
 
 pub(crate) struct Sequence {
@@ -66,10 +105,21 @@ pub(crate) struct Source {
     pub(crate) revoked_from_owners: Vec<[String; 4]>,
     pub(crate) has_large_objects: bool,
     pub(crate) tables: Vec<Table>,
+    /// The result of [`ROOTS`].
+    pub(crate) roots: BTreeMap<String, String>,
     pub(crate) sequences: Vec<Sequence>,
 }
 
 impl Source {
+    /// Opens another session that reads `snapshot`. The session holds no locks yet.
+    pub(crate) async fn join(from: &Target, snapshot: &str) -> Result<Session, Error> {
+        let mut session = Session::open(from, SIDE).await?;
+        session.apply_settings().await?;
+        session.query(STABLE_ORDER).await?;
+        session.query(&format!("{BEGIN}; SET TRANSACTION SNAPSHOT {}", literal(snapshot))).await?;
+        Ok(session)
+    }
+
     pub(crate) async fn open(from: &Target) -> Result<Source, Error> {
         let mut session = Session::open(from, SIDE).await?;
         let defaults = "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings')";
@@ -80,14 +130,13 @@ impl Source {
         }
         let settings = Settings::read(&mut session).await?;
         session.apply_settings().await?;
+        session.query(STABLE_ORDER).await?;
 
         // TRUNCATE and table rewrites ignore snapshots, so the locks come first. LOCK does not take the snapshot.
         let tables = format!("SELECT oid, name FROM {RELATIONS} WHERE relkind IN ('r', 'p')");
         let locked = session.rows(&tables).await?;
         let locks = locked.iter().map(|[_, name]| format!("LOCK TABLE ONLY {name} IN ACCESS SHARE MODE;"));
-        session
-            .query(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; {}", String::from_iter(locks)))
-            .await?;
+        session.query(&format!("{BEGIN}; {}", String::from_iter(locks))).await?;
         let [snapshot] = session.row("SELECT pg_export_snapshot()").await?;
         verify_locked(&locked, &session.rows(&tables).await?)?;
 
@@ -99,6 +148,7 @@ impl Source {
         let [name, ctype, collation, sorts_by_bytes, has_large_objects] = session.row(database).await?;
         Ok(Source {
             tables: read_tables(&mut session).await?,
+            roots: session.rows(ROOTS).await?.into_iter().map(|[table, root]| (table, root)).collect(),
             sequences: read_sequences(&mut session).await?,
             revoked_from_owners: session.rows(REVOKED_FROM_OWNERS).await?,
             session,
@@ -130,24 +180,39 @@ async fn read_tables(session: &mut Session) -> Result<Vec<Table>, Error> {
     // `attgenerated` exists from version 12.
     let query = format!(
         "SELECT c.oid, name, reltuples::int8, row_security_active(c.oid), quote_ident(attname),
-            to_jsonb(a) ->> 'attgenerated'
+            to_jsonb(a) ->> 'attgenerated', relpages::int8 + coalesce((SELECT relpages FROM pg_class
+                WHERE oid = c.reltoastrelid), 0),
+            EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p' AND attnum = ANY (conkey))
         FROM {RELATIONS} LEFT JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
         WHERE relkind = 'r' ORDER BY attnum"
     );
     let mut tables = BTreeMap::new();
-    for [oid, name, estimate, hides_rows, column, generated] in session.rows(&query).await? {
+    for [oid, name, estimate, hides_rows, column, generated, pages, is_key] in session.rows(&query).await? {
         let table = tables.entry(name.clone()).or_insert_with(|| Table {
             oid,
             name,
             columns: Vec::new(),
             generated_columns: Vec::new(),
+            key: Vec::new(),
+            pages: pages.parse().unwrap_or(0),
             estimated_rows: estimate.parse().unwrap_or(0),
             hides_rows: hides_rows == "t",
         });
+        table.key.extend((is_key == "t").then(|| column.clone()));
         let columns = if generated.is_empty() { &mut table.columns } else { &mut table.generated_columns };
         columns.extend(Some(column).filter(|column| !column.is_empty()));
     }
     Ok(tables.into_values().collect())
+}
+
+/// The stored `tsvector` columns: each with its table's OID, its name, and whether it is generated.
+pub(crate) async fn read_tsvector_columns(session: &mut Session) -> Result<Vec<[String; 3]>, Error> {
+    let query = format!(
+        "SELECT c.oid, format('%s.%I', name, attname), to_jsonb(a) ->> 'attgenerated' <> ''
+        FROM {RELATIONS} JOIN pg_attribute a ON attrelid = c.oid JOIN pg_type t ON t.oid = atttypid
+        WHERE relkind = 'r' AND 'tsvector'::regtype IN (t.oid, typbasetype, typelem) ORDER BY 2"
+    );
+    session.rows(&query).await
 }
 
 /// Sequences ignore snapshots. Read after the snapshot, each is at or beyond every value in the copied rows.

@@ -2,6 +2,9 @@
 //!
 //! The name is a prefix derived from the final name, plus a suffix unique to the run. So a later run finds leftovers,
 //! and no run can publish another's database. Only databases with that prefix are ever dropped.
+//!
+//! A run takes a leftover over by renaming it, which fails while any session uses it. The leftover's progress is
+//! recorded in the names of empty schemas, which also hold the plan's fingerprint. They are dropped before publication.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -18,6 +21,25 @@ pub(crate) const SIDE: &str = "target";
 /// Leaves space for the rest of a temporary name within an identifier.
 const NAME_PREFIX_CHARS: usize = 24;
 const IDENTIFIER_BYTES: usize = 63;
+const DATABASES: &str = "SELECT datname FROM pg_catalog.pg_database";
+
+/// How far a run has come. Each state includes the former.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// The tables exist, and can be emptied and filled. Some indexes may exist.
+    Loading,
+    /// Triggers, foreign keys and policies may exist too, so rows can no longer be copied.
+    Finishing,
+}
+
+impl Progress {
+    fn marker(self, fingerprint: u128) -> String {
+        format!(
+            "quorate_migrate_{fingerprint:032x}_{}",
+            if self == Progress::Loading { "loading" } else { "finishing" }
+        )
+    }
+}
 
 #[derive(Clone)]
 pub(crate) struct Staging {
@@ -26,7 +48,9 @@ pub(crate) struct Staging {
     prefix: String,
     name: String,
     may_exist: bool,
-    /// Locked while CREATE DATABASE runs. A DROP DATABASE before its end would find nothing to drop.
+    /// The database has a record of its progress.
+    is_resumable: bool,
+    /// Locked while the database gets its name. A DROP DATABASE before its end would find nothing to drop.
     creation: Arc<Mutex<()>>,
 }
 
@@ -36,7 +60,7 @@ impl Staging {
         let start = String::from_iter(target.database.chars().take(NAME_PREFIX_CHARS));
         let prefix = format!("{start}_incomplete_{}", short_hash(&target.database));
         let name = prefix.clone() + &short_hash(&format!("{} {:?}", std::process::id(), SystemTime::now()));
-        Staging { target, prefix, name, may_exist: false, creation: Arc::default() }
+        Staging { target, prefix, name, may_exist: false, is_resumable: false, creation: Arc::default() }
     }
 
     /// The temporary name.
@@ -55,6 +79,18 @@ impl Staging {
         self.connect_to(&self.name).await
     }
 
+    /// Opens a further session for loading. The settings that were copied from the source must not restrict it.
+    pub(crate) async fn connect_to_load(&self) -> Result<Session, Error> {
+        let mut session = self.connect().await?;
+        session.query("SET ROLE NONE; SET default_transaction_read_only = off").await?;
+        session.apply_settings().await?;
+        Ok(session)
+    }
+
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.is_resumable
+    }
+
     /// Runs a statement in the maintenance database. A session kept open could time out during a long copy.
     async fn administer(&self, sql: &str) -> Result<Vec<Vec<String>>, Error> {
         let mut session = self.connect_to("postgres").await?;
@@ -63,15 +99,15 @@ impl Staging {
         result
     }
 
-    /// The staging databases to drop first. A check drops none: a run has no session in its own just before the rename.
-    fn leftovers<'a>(&self, databases: &'a [String], is_check: bool) -> Vec<&'a String> {
+    /// The staging databases of other runs with the same final name.
+    fn leftovers<'a>(&self, databases: &'a [String]) -> Vec<&'a String> {
         let is_suffix = |suffix: &str| {
             self.prefix.len() + suffix.len() == self.name.len() && suffix.bytes().all(|byte| byte.is_ascii_hexdigit())
         };
-        databases.iter().filter(|name| !is_check && name.strip_prefix(&self.prefix).is_some_and(is_suffix)).collect()
+        databases.iter().filter(|name| name.strip_prefix(&self.prefix).is_some_and(is_suffix)).collect()
     }
 
-    /// Verifies that the final name is valid and free, and drops the leftovers of killed runs.
+    /// Verifies that the final name is valid and free.
     pub(crate) async fn prepare(&self, is_check: bool) -> Result<(), Error> {
         let name = &self.target.database;
         let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-');
@@ -81,7 +117,7 @@ impl Staging {
                  URL with another name than {name:?}"
             )));
         }
-        let databases = self.administer("SELECT datname FROM pg_catalog.pg_database").await?.concat();
+        let databases = self.administer(DATABASES).await?.concat();
         if databases.contains(name) {
             let why = format!("the target already has a database {name:?}; drop it, or end the URL with another name");
             if !is_check {
@@ -89,22 +125,76 @@ impl Staging {
             }
             say(&format!("Warning: {why}"));
         }
-        for leftover in self.leftovers(&databases, is_check) {
-            // Without FORCE, the session of a concurrent run protects its database.
-            match self.administer(&format!("DROP DATABASE IF EXISTS {}", identifier(leftover))).await {
-                Err(error) if error.code() == Some("55006") => {
-                    return Err(Error::Invalid(format!(
-                        "{leftover} is in use, probably by another migration to {name:?}; wait for that to end"
-                    )));
-                }
-                result => result?,
-            };
-            say(&format!("Dropped {leftover}, which an earlier run left behind"));
-        }
         Ok(())
     }
 
-    /// Runs CREATE DATABASE in a task that goes on after Ctrl-C, as the server does.
+    /// Takes over a leftover that was made by the same plan, and drops all others.
+    pub(crate) async fn resume(&mut self, fingerprint: u128) -> Result<Option<(Session, Progress)>, Error> {
+        let databases = self.administer(DATABASES).await?.concat();
+        let mut resumed = None;
+        for leftover in self.leftovers(&databases) {
+            // The session of a concurrent run protects its database from both statements.
+            let result = if resumed.is_some() {
+                self.administer(&format!("DROP DATABASE IF EXISTS {}", identifier(leftover))).await.map(drop)
+            } else {
+                (self.may_exist, self.is_resumable) = (true, true);
+                let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(leftover), identifier(&self.name));
+                self.create_uninterrupted(rename).await.inspect_err(|_| self.is_resumable = false)
+            };
+            result.map_err(|error| match error.code() {
+                Some("55006") => Error::Invalid(format!(
+                    "{leftover} is in use, probably by another migration to {:?}, or by the last statement of a \
+                     killed one; wait for that to end",
+                    self.target.database
+                )),
+                _ => error,
+            })?;
+            if resumed.is_none() {
+                resumed = self.inspect(fingerprint).await?;
+                if resumed.is_some() {
+                    say(&format!("Resuming {leftover}, which an earlier run left behind"));
+                    continue;
+                }
+                self.discard().await?;
+            }
+            say(&format!("Dropped {leftover}, which an earlier run left behind"));
+        }
+        Ok(resumed)
+    }
+
+    /// Reads the progress of the database, if it can be resumed.
+    async fn inspect(&self, fingerprint: u128) -> Result<Option<(Session, Progress)>, Error> {
+        // A run may have been killed before the database was usable.
+        let Ok(mut session) = self.connect_to_load().await else { return Ok(None) };
+        let schemas = session.query("SELECT nspname FROM pg_catalog.pg_namespace").await?.concat();
+        let is_reached = |progress: &Progress| schemas.contains(&progress.marker(fingerprint));
+        match [Progress::Finishing, Progress::Loading].into_iter().find(is_reached) {
+            Some(progress) if session.await_abandoned_builds().await? => Ok(Some((session, progress))),
+            _ => {
+                session.close().await;
+                Ok(None)
+            }
+        }
+    }
+
+    pub(crate) async fn record(
+        &mut self,
+        session: &mut Session,
+        fingerprint: u128,
+        progress: Progress,
+    ) -> Result<(), Error> {
+        session.define(&format!("CREATE SCHEMA IF NOT EXISTS {}", progress.marker(fingerprint)), false).await?;
+        self.is_resumable = true;
+        Ok(())
+    }
+
+    pub(crate) async fn erase_progress(&mut self, session: &mut Session, fingerprint: u128) -> Result<(), Error> {
+        let markers = [Progress::Loading, Progress::Finishing].map(|progress| progress.marker(fingerprint));
+        self.is_resumable = false;
+        session.define(&format!("DROP SCHEMA IF EXISTS {}", markers.join(", ")), false).await
+    }
+
+    /// Creates or renames the database in a task that goes on after Ctrl-C, as the server does.
     async fn create_uninterrupted(&self, sql: String) -> Result<(), Error> {
         let (staging, guard) = (self.clone(), Arc::clone(&self.creation).lock_owned().await);
         let task = tokio::spawn(async move {
@@ -131,6 +221,7 @@ impl Staging {
 
     /// Drops the database, unless it was published.
     pub(crate) async fn discard(&mut self) -> Result<(), Error> {
+        self.is_resumable = false;
         if self.may_exist {
             drop(self.creation.lock().await);
             self.administer(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", identifier(&self.name))).await?;
@@ -160,12 +251,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_copy_drops_leftovers_and_only_those_of_its_name() {
+    fn only_leftovers_of_the_same_name_are_touched() {
         let staging = |name: &str| Staging::new(format!("postgres://ann@127.0.0.1/{name}").parse().unwrap());
         let own = staging("shop");
         let databases =
             [staging("shop").name, staging("shop2").name, format!("{}_keep_it", own.prefix), "shop".to_owned()];
-        assert_eq!(own.leftovers(&databases, false), [&databases[0]]);
-        assert!(own.leftovers(&databases, true).is_empty());
+        assert_eq!(own.leftovers(&databases), [&databases[0]]);
     }
 }

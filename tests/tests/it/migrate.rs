@@ -1,4 +1,4 @@
-//! `quorate migrate` keeps the answers of its source, and survives a short outage of the grid.
+//! `quorate migrate` names all that a move costs, keeps the answers of its source, and survives an outage or a kill.
 
 use anyhow::ensure;
 use quorate_tests::grid::{Grid, Options, SETTLE};
@@ -10,11 +10,26 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
 fn migrate(source: &Postgres, grid: &Grid) -> Command {
+    migrate_from(source, "demo", grid)
+}
+
+fn migrate_from(source: &Postgres, database: &str, grid: &Grid) -> Command {
     let url = |gateways: Gateways, name| format!("postgres://quorate@127.0.0.1:{}/{name}", gateways.ports[0]);
     let mut command = Command::new(program("quorate"));
-    command.args(["migrate", "--from", &url(source.gateways(), "demo"), &url(grid.gateways(), "moved")]);
+    command.args(["migrate", "--from", &url(source.gateways(), database), &url(grid.gateways(), "moved")]);
     command.kill_on_drop(true);
     command
+}
+
+/// Runs the command, checks its exit code and that it prints each of `parts`, and returns all that it printed.
+async fn expect_run(command: &mut Command, code: i32, parts: &[&str]) -> String {
+    let output = tokio::time::timeout(4 * SETTLE, command.output()).await.unwrap().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is missing from\n{text}");
+    }
+    text
 }
 
 fn session(grid: &Grid, database: &str) -> Session {
@@ -97,5 +112,111 @@ async fn an_index_build_that_an_outage_interrupts_is_awaited() {
     assert!(child.wait().await.unwrap().success());
     let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 't_slow'::regclass";
     assert_eq!(session(&grid, "moved").value(is_valid).await.unwrap(), "t");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn one_check_names_every_refused_object_and_row() {
+    let source = Postgres::start().await;
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    let mut demo = source.gateways().only(0);
+    demo.batch("CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en'").await.unwrap();
+    let schema = "CREATE TABLE doc (id serial PRIMARY KEY, body xml, n int, raw text CHECK (xml_is_well_formed(raw)));
+        CREATE INDEX doc_n ON doc (n); CREATE RULE keep AS ON DELETE TO doc DO INSTEAD NOTHING;
+        CREATE TABLE pair (id int PRIMARY KEY, a text, b text, CONSTRAINT ordered CHECK (a < b));
+        INSERT INTO pair VALUES (1, 'a', 'b'), (2, 'ann', 'Bob');
+        CREATE TABLE word (w text) PARTITION BY RANGE (w);
+        CREATE TABLE late PARTITION OF word FOR VALUES FROM ('m') TO (MAXVALUE); INSERT INTO word VALUES ('Zoe');
+        CREATE TABLE wide (id int PRIMARY KEY, note text, tag text); CREATE INDEX wide_tag ON wide (tag);
+        INSERT INTO wide VALUES (1, repeat('x', 17 << 20), ''), (2, '', repeat('x', 9000)), (3, '', repeat('x', 3000));
+        CREATE FUNCTION lacking() RETURNS void LANGUAGE plpgsql AS $$
+            BEGIN PERFORM table_to_xmlschema('pair', true, true, ''), lower('a') FROM pair; END $$";
+    Gateways { database: "shop".to_owned(), ..source.gateways() }.only(0).batch(schema).await.unwrap();
+    let expected = [
+        "In:     body xml",
+        "In:     CONSTRAINT doc_raw_check",
+        "because of this: SEQUENCE OWNED BY public.doc_id_seq",
+        "because of this: INDEX public.doc_n",
+        "\nRULE public.doc keep\n",
+        "the constraint ordered holds in the source's collation",
+        "(23514)\n  Rows:   (id)=(2)\n",
+        "the partition bound holds in the source's collation",
+        "over a limit: a row of \"wide\"",
+        "(54000)\n  Rows:   (id)=(1)\n",
+        "over a limit: a key in index \"wide_tag\"",
+        "(54000)\n  Rows:   (id)=(2)\n",
+        "lacking() can be created, but uses the function table_to_xmlschema, which",
+        "Objects that Quorate would refuse: 6.",
+    ];
+    expect_run(migrate_from(&source, "shop", &grid).arg("--check"), 3, &expected).await;
+
+    let schema = "CREATE FUNCTION differing(n int) RETURNS bool IMMUTABLE LANGUAGE plpgsql
+            AS 'BEGIN RETURN n = 7 AND current_database() <> ''demo''; END';
+        CREATE TABLE t (id int PRIMARY KEY, flag bool GENERATED ALWAYS AS (differing(id)) STORED);
+        INSERT INTO t SELECT generate_series(1, 20)";
+    demo.batch(schema).await.unwrap();
+    let difference = "in the row (id)=(7), the column flag is f in the source, but t in the target";
+    expect_run(migrate(&source, &grid).arg("--keep-incomplete"), 1, &[difference]).await;
+    expect_run(migrate(&source, &grid).arg("--accept-recomputed"), 0, &["20 rows (20 from the earlier run)"]).await;
+    assert_eq!(session(&grid, "moved").value("SELECT id FROM t WHERE flag").await.unwrap(), "7");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_resumed_run_keeps_only_rows_that_the_source_still_has() {
+    let source = Postgres::start().await;
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+    // Roles in the grid make the second batch of `big` hang, and the last step of the schema fail.
+    let schema = "CREATE FUNCTION gate(n int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+            IF n = 220 AND to_regrole('hang') IS NOT NULL THEN PERFORM pg_sleep(600); END IF;
+            IF n = 0 AND to_regrole('fail') IS NOT NULL THEN RAISE 'the gate is closed'; END IF;
+            RETURN true; END $$;
+        CREATE TABLE big (id int PRIMARY KEY CHECK (gate(id)), filler text);
+        INSERT INTO big SELECT generate_series(1, 220), repeat('x', 20000);
+        CREATE TABLE same (id int REFERENCES big, n int UNIQUE) PARTITION BY LIST (n);
+        CREATE TABLE rest PARTITION OF same DEFAULT; CREATE INDEX ON same (id); INSERT INTO same VALUES (1, 0);
+        CREATE TABLE changing (n int); CREATE INDEX ON changing (n); INSERT INTO changing VALUES (1), (2);
+        CREATE MATERIALIZED VIEW passed AS SELECT gate(n) FROM same;
+        ALTER DATABASE demo SET default_transaction_read_only = on";
+    let (mut old, mut admin) = (source.gateways().only(0), grid.session(1));
+    old.batch(schema).await.unwrap();
+    admin.batch("CREATE ROLE hang").await.unwrap();
+    admin.batch("CREATE ROLE fail").await.unwrap();
+
+    let mut child = migrate(&source, &grid).stdout(std::process::Stdio::null()).spawn().unwrap();
+    let find_staging = "SELECT coalesce(string_agg(datname, ' '), 'none') FROM pg_database WHERE datname LIKE 'moved%'";
+    eventually("the small tables are copied while the large one hangs", 2 * SETTLE, async || {
+        let mut staging = session(&grid, &grid.session(1).value(find_staging).await?);
+        let counts = "SELECT (SELECT count(*) FROM big) + (SELECT count(*) FROM same) + count(*) FROM changing";
+        ensure!(staging.number(counts).await? == 210 + 1 + 2);
+        Ok(())
+    })
+    .await;
+    child.kill().await.unwrap();
+    let end_sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE application_name = 'quorate migrate' AND state = 'active'";
+    session(&grid, &admin.value(find_staging).await.unwrap()).batch(end_sessions).await.unwrap();
+    admin.batch("DROP ROLE hang").await.unwrap();
+
+    old.batch("UPDATE changing SET n = 3 WHERE n = 2").await.unwrap();
+    let failure = "MATERIALIZED VIEW DATA public.passed: target: the gate is closed";
+    let resumed =
+        ["220 rows (210 from", "rest: 1 row (1 from", "changing: the rows of the earlier run differ", failure];
+    expect_run(migrate(&source, &grid).arg("--keep-incomplete"), 1, &resumed).await;
+    expect_run(migrate(&source, &grid).arg("--keep-incomplete"), 1, &["220 rows (220 from", failure]).await;
+
+    admin.batch("DROP ROLE fail").await.unwrap();
+    old.batch("INSERT INTO changing VALUES (4)").await.unwrap();
+    expect_run(&mut migrate(&source, &grid), 0, &["the copy starts over", "Tables: 3. Rows: 224."]).await;
+    assert_eq!(admin.value(find_staging).await.unwrap(), "moved");
+    for query in [
+        "SELECT n FROM changing ORDER BY n",
+        "SELECT indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY indexname",
+        "SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_' ORDER BY 1",
+    ] {
+        assert_eq!(session(&grid, "moved").rows(query).await.unwrap(), old.rows(query).await.unwrap(), "{query}");
+    }
     grid.finish().await;
 }

@@ -45,7 +45,8 @@ def check_and_copy(context: Context) -> None:
 
         # The schema passes the check, but this row exceeds the size limit.
         source.sql("CREATE TABLE wide AS SELECT repeat('x', 17 << 20) AS note")
-        expect_in("table public.wide", migrate(1, *SKIPS), "the error")
+        expect_in("Rows of public.wide", migrate(3, *SKIPS), "the report")
+        expect_in("table public.wide", migrate(1, *SKIPS, "--no-row-check"), "the error")
         expect_equal(databases(), "", "the databases after a check and a failure")
 
         migrate(0, *SKIPS, "--skip=TABLE public.wide")
