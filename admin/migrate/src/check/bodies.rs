@@ -13,7 +13,8 @@ use crate::tokens::{self, Kind, Token};
 
 /// Each function with a query that calls it. A name that is also a type's is usually a cast or a declaration.
 const FUNCTIONS: &str = "SELECT proname, nspname, format('SELECT %I.%I(%s)', nspname, proname,
-        (SELECT string_agg(CASE typtype WHEN 'p' THEN 'NULL' ELSE 'NULL::' || format_type(id, NULL) END, ', ' ORDER BY n)
+        (SELECT string_agg(CASE typtype WHEN 'p' THEN 'NULL' ELSE 'NULL::' || format_type(id, NULL) END,
+            ', ' ORDER BY n)
         FROM unnest(proargtypes::oid[]) WITH ORDINALITY AS argument (id, n) JOIN pg_type t ON t.oid = id))
     FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
     WHERE proname NOT IN (SELECT typname FROM pg_type)";

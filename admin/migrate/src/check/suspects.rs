@@ -102,8 +102,8 @@ async fn find(
     let [in_byte_order] = session
         .row(&format!(
             "SELECT format('(SELECT ctid, tableoid, %s FROM ONLY %s) AS %I', string_agg(format(CASE attcollation
-                WHEN {DEFAULT_COLLATION} THEN '%1$I COLLATE \"C\" AS %1$I' ELSE '%I' END, attname), ', ' ORDER BY attnum),
-                c.oid::regclass, relname)
+                WHEN {DEFAULT_COLLATION} THEN '%1$I COLLATE \"C\" AS %1$I' ELSE '%I' END, attname),
+                ', ' ORDER BY attnum), c.oid::regclass, relname)
             FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
             WHERE c.oid = {} AND attnum > 0 AND NOT attisdropped GROUP BY c.oid, relname",
             table.oid

@@ -44,9 +44,10 @@ def check_and_copy(context: Context) -> None:
         context.database.sql("CREATE ROLE migrate_app LOGIN")
 
         # The schema passes the check, but this row exceeds the size limit.
-        source.sql("CREATE TABLE wide AS SELECT repeat('x', 17 << 20) AS note")
+        source.sql("CREATE TABLE wide (id int PRIMARY KEY, note text)")
+        source.sql("INSERT INTO wide VALUES (4, ''), (5, repeat('x', 17 << 20))")
         expect_in("Rows of public.wide", migrate(3, *SKIPS), "the report")
-        expect_in("table public.wide", migrate(1, *SKIPS, "--no-row-check"), "the error")
+        expect_in("table public.wide: row (id)=(5)", migrate(1, *SKIPS, "--no-row-check"), "the error")
         expect_equal(databases(), "", "the databases after a check and a failure")
 
         migrate(0, *SKIPS, "--skip=TABLE public.wide")
