@@ -49,6 +49,12 @@ class Context:
         """Runs a command in the scratch folder and returns its standard output."""
         return process.run(command, cwd=self.folder, env=self.environment, timeout=timeout)
 
+    def use_perl_libraries(self) -> None:
+        """Makes Perl find the modules of the installation's Debian packages."""
+        patterns = ("usr/share/perl5", "usr/share/perl/5.*", "usr/lib/*/perl5/5.*", "usr/lib/*/perl/5.*")
+        folders = [str(path) for pattern in patterns for path in sorted(self.installation.glob(pattern))]
+        self.environment["PERL5LIB"] = os.pathsep.join(folders)
+
     def serve(self, port: int, *command: str | Path) -> None:
         """Starts a server that runs until the program's last check, and waits until it listens on `port`."""
         log = self.folder / f"server-{port}.log"

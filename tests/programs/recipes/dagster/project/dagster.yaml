@@ -1,0 +1,6 @@
+storage:
+  postgres:
+    postgres_url:
+      env: DATABASE_URL
+telemetry:
+  enabled: false

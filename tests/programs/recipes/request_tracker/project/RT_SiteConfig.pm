@@ -1,0 +1,12 @@
+Set($rtname, 'example.test');
+Set($DatabaseType, 'Pg');
+Set($DatabaseHost, $ENV{PGHOST});
+Set($DatabasePort, $ENV{PGPORT});
+Set($DatabaseName, $ENV{PGDATABASE});
+Set($DatabaseUser, $ENV{PGUSER});
+Set($MailCommand, sub { 1 });
+Set($LogToSyslog, undef);
+Set($LogToSTDERR, 'error');
+Set(%GnuPG, Enable => 0);
+Set(%SMIME, Enable => 0);
+1;
