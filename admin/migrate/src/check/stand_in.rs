@@ -130,7 +130,11 @@ pub(super) async fn create(session: &mut Session, sql: &str) -> Result<Option<St
         }
         let simpler = std::mem::replace(&mut accepted[at], element.sql.to_owned());
         if let Some(report) = probe(session, &table.statement(&accepted, "")).await? {
-            stand_in.refused.push(RefusedPart { sql: std::mem::replace(&mut accepted[at], simpler), report });
+            let sql = std::mem::replace(&mut accepted[at], simpler);
+            // The probe lacks inherited columns.
+            if report.code() != "42703" {
+                stand_in.refused.push(RefusedPart { sql, report });
+            }
         }
     }
     if let Some(report) = attempt(session, &table.statement(&accepted, table.options)).await? {
