@@ -64,6 +64,10 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
     grid.admin().must(&format!("{european} -encoding latin1 -date-order dmy")).await;
     let row = session.value("SELECT concat_ws(' ', g, l, j) FROM every WHERE c = 8").await.unwrap();
     assert_eq!(row, "1234.50 2024-02-01 ä");
+    let dotted = import("dotted.csv", b"c,g,l\n9,n/a,03.04.2025\n") + " -null n/a";
+    refused(&grid, &dotted, "-date-order").await;
+    grid.admin().must(&format!("{dotted} -date-order dmy")).await;
+    assert_eq!(session.value("SELECT l FROM every WHERE c = 9 AND g IS NULL").await.unwrap(), "2025-04-03");
     grid.admin().must(&import("sheet.csv", b"\xef\xbb\xbfJ,C\r\n\"a,b\",7\r\n")).await;
     assert_eq!(session.value("SELECT j FROM every WHERE c = 7").await.unwrap(), "a,b");
     grid.admin().must(&import("mac.csv", b"j\r\\.\r\"x\ry\"\rz")).await;
