@@ -8,9 +8,11 @@
 //! gateways to find deadlocks and abandoned blocks.
 
 mod holder;
+#[cfg(test)]
+mod simulation;
 mod waits;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -33,6 +35,8 @@ const POLL_MAX: Duration = Duration::from_millis(100);
 type Txn = u64;
 
 /// The way in which a transaction depends on a table or sequence. Usages do not conflict with each other.
+///
+/// Their order is only for sorting. [`Usage::covers`] compares their strength.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Usage {
     /// The transaction only locks rows, and accepts the DDL that affects only writes.
@@ -45,28 +49,62 @@ pub(crate) enum Usage {
     Write,
 }
 
+impl Usage {
+    /// Whether every block that excludes `other` also excludes this usage.
+    fn covers(self, other: Usage) -> bool {
+        self == other || self == Usage::Write || other == Usage::SharedRows
+    }
+}
+
 /// The usages that a transaction keeps out. Blocks do not conflict with each other: DDL locks order their owners.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Block {
     /// For LOCK TABLE, which then locks all rows in shared mode.
     Writes,
     /// For DDL that affects only writes.
     AllButLockers,
     All,
+    /// For a transaction that needs both [`Block::Writes`] and [`Block::AllButLockers`].
+    AllButSharers,
 }
 
 impl Block {
     fn excludes(self, usage: Usage) -> bool {
         match self {
             Block::Writes => matches!(usage, Usage::ExclusiveRows | Usage::Write),
-            Block::AllButLockers => usage >= Usage::Definition,
+            Block::AllButLockers => matches!(usage, Usage::Definition | Usage::Write),
+            Block::AllButSharers => usage != Usage::SharedRows,
             Block::All => true,
+        }
+    }
+
+    /// The block that excludes exactly the usages that either of the two excludes.
+    fn union(self, other: Block) -> Block {
+        match (self, other) {
+            _ if self == other => self,
+            (Block::All, _) | (_, Block::All) => Block::All,
+            _ => Block::AllButSharers,
         }
     }
 }
 
 /// Blocks by the id of their table.
 pub(crate) type Blocks = BTreeMap<u32, Block>;
+
+/// The blocks that must replace `granted` ones, or join them, to exclude all that the `wanted` ones do.
+fn missing_blocks(granted: &Blocks, mut wanted: Blocks) -> Blocks {
+    wanted.retain(|table, block| {
+        let Some(held) = granted.get(table) else { return true };
+        *block = block.union(*held);
+        block != held
+    });
+    wanted
+}
+
+/// Whether the `held` usages make the `wanted` one of a table unnecessary.
+fn covers(held: &BTreeSet<(u32, Usage)>, table: u32, wanted: Usage) -> bool {
+    held.range((table, Usage::SharedRows)..=(table, Usage::Write)).any(|(_, usage)| usage.covers(wanted))
+}
 
 fn exclude(blocks: &Blocks, usages: &[(u32, Usage)]) -> bool {
     usages.iter().any(|(table, usage)| {

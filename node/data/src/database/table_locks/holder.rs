@@ -8,7 +8,7 @@
 //!
 //! Every future here may be dropped: its wait and its request are then withdrawn.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use quorate_txn::protocol::TxnId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait};
+use super::{Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
 use crate::database::state::DatabaseState;
 use crate::store::catalog::table_key;
 
@@ -43,7 +43,7 @@ pub(crate) struct TableHolder {
     database: Arc<DatabaseState>,
     txn: Txn,
     age: u64,
-    usages: BTreeMap<u32, Usage>,
+    usages: BTreeSet<(u32, Usage)>,
     granted: Blocks,
     /// The number of its last message about blocks; 0 if the other gateways know of none.
     messages: u64,
@@ -112,15 +112,15 @@ impl Drop for BlockRequest<'_> {
 
 impl TableHolder {
     pub(crate) fn new(database: Arc<DatabaseState>, txn: TxnId, age: u64) -> TableHolder {
-        TableHolder { database, txn: txn.0, age, usages: BTreeMap::new(), granted: Blocks::new(), messages: 0 }
+        TableHolder { database, txn: txn.0, age, usages: BTreeSet::new(), granted: Blocks::new(), messages: 0 }
     }
 
     /// Whether it has this usage of a table, or a stronger one.
     pub(crate) fn has(&self, table: u32, usage: Usage) -> bool {
-        self.usages.get(&table).is_some_and(|held| *held >= usage)
+        covers(&self.usages, table, usage)
     }
 
-    /// Takes all of the usages, if that needs no wait. Each must be stronger than the one that is held.
+    /// Takes all of the usages, if that needs no wait.
     pub(crate) fn try_use(&mut self, wanted: &[(u32, Usage)]) -> bool {
         let is_granted = self.database.table_locks.try_use(self.txn, wanted);
         if is_granted {
@@ -153,8 +153,8 @@ impl TableHolder {
     }
 
     /// Places blocks at all gateways, and waits until their tables have no conflicting users.
-    pub(crate) async fn block(&mut self, mut blocks: Blocks, policy: WaitPolicy) -> Result<(), TxnError> {
-        blocks.retain(|table, block| self.granted.get(table).is_none_or(|held| *held < *block));
+    pub(crate) async fn block(&mut self, blocks: Blocks, policy: WaitPolicy) -> Result<(), TxnError> {
+        let blocks = missing_blocks(&self.granted, blocks);
         let Some(table) = blocks.keys().next().copied() else { return Ok(()) };
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
         let mut request = BlockRequest { holder: self, blocks };

@@ -145,7 +145,7 @@ impl DatabaseState {
         let (report, mut locks) = (self.survey(true).await, Vec::new());
         let held = report.usages.iter().map(|(txn, usages)| (txn, usages, true));
         for (txn, usages, is_granted) in held.chain(report.waits.iter().map(|(txn, wait)| (txn, &wait.usages, false))) {
-            // A later usage of the same table is the stronger one.
+            // No other usage of a table is taken after `Usage::Write`.
             for (relation, usage) in BTreeMap::from_iter(usages.iter().copied()) {
                 let mode = if usage == Usage::Write { "RowExclusiveLock" } else { "RowShareLock" };
                 locks.push(HeldTable { transaction: *txn, relation, mode, is_granted });
@@ -157,7 +157,7 @@ impl DatabaseState {
                 locks.extend(blocks.iter().map(|(relation, block)| {
                     let mode = match block {
                         Block::Writes => "ShareLock",
-                        Block::AllButLockers => "ShareRowExclusiveLock",
+                        Block::AllButLockers | Block::AllButSharers => "ShareRowExclusiveLock",
                         Block::All => "AccessExclusiveLock",
                     };
                     HeldTable { transaction: *txn, relation: *relation, mode, is_granted }

@@ -1,0 +1,139 @@
+//! Random schedules of the table locks of three gateways, with messages that are late, repeated or overtaken.
+//!
+//! The lock tables are the production code. The transactions take the steps of [`super::holder`] without its timers.
+//! Each remembers all that it has asked for, and no two may believe that they hold a conflicting usage and block.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::*;
+
+const GATEWAYS: usize = 3;
+const USAGES: [Usage; 4] = [Usage::SharedRows, Usage::ExclusiveRows, Usage::Definition, Usage::Write];
+const BLOCKS: [Block; 3] = [Block::Writes, Block::AllButLockers, Block::All];
+
+/// A request for a block whose responses are outstanding.
+struct Round {
+    wanted: (u32, Block),
+    state: OwnerState,
+    unanswered: Vec<usize>,
+    has_met_users: bool,
+}
+
+#[derive(Default)]
+struct Transaction {
+    id: Txn,
+    usages: BTreeSet<(u32, Usage)>,
+    granted: Blocks,
+    messages: u64,
+    round: Option<Round>,
+    believed_usages: Vec<(u32, Usage)>,
+    believed_blocks: Vec<(u32, Block)>,
+}
+
+struct World {
+    rng: StdRng,
+    gateways: [TableLocks; GATEWAYS],
+    /// Copies of delivered messages, which may arrive again.
+    copies: Vec<(usize, Txn, OwnerState)>,
+    /// The blocks that were granted after a wait.
+    waited: usize,
+}
+
+impl World {
+    fn take_usage(&mut self, txn: &mut Transaction) {
+        let wanted = (self.rng.random_range(1..=2), *USAGES.choose(&mut self.rng).unwrap());
+        if covers(&txn.usages, wanted.0, wanted.1) {
+            txn.believed_usages.push(wanted);
+        } else if self.gateways[txn.id as usize % GATEWAYS].try_use(txn.id, &[wanted]) {
+            txn.usages.insert(wanted);
+            txn.believed_usages.push(wanted);
+        }
+    }
+
+    fn request_block(txn: &mut Transaction, wanted: (u32, Block), stage: Stage) {
+        let requested = missing_blocks(&txn.granted, [wanted].into());
+        if requested.is_empty() {
+            txn.believed_blocks.push(wanted);
+            return;
+        }
+        txn.messages += 1;
+        let state = OwnerState { number: txn.messages, granted: txn.granted.clone(), requested, stage };
+        txn.round = Some(Round { wanted, state, unanswered: (0..GATEWAYS).collect(), has_met_users: false });
+    }
+
+    fn deliver(&mut self, txn: &mut Transaction, mut round: Round) {
+        let gateway = round.unanswered.swap_remove(self.rng.random_range(0..round.unanswered.len()));
+        round.has_met_users |= !self.gateways[gateway].place(txn.id, round.state.clone()).is_empty();
+        self.copies.push((gateway, txn.id, round.state.clone()));
+        if !round.unanswered.is_empty() {
+            txn.round = Some(round);
+        } else if round.has_met_users {
+            Self::request_block(txn, round.wanted, *[Stage::Queued, Stage::Postponed].choose(&mut self.rng).unwrap());
+        } else if round.state.stage == Stage::Claimed {
+            self.waited += usize::from(txn.messages as usize > txn.believed_blocks.len() + 1);
+            txn.granted.append(&mut round.state.requested);
+            txn.believed_blocks.push(round.wanted);
+        } else {
+            Self::request_block(txn, round.wanted, Stage::Claimed);
+        }
+    }
+
+    fn step(&mut self, txn: &mut Transaction, next_id: Txn) {
+        match (self.rng.random_range(0..16), txn.round.take()) {
+            (0, _) | (1 | 2, None) => {
+                self.gateways.iter().for_each(|gateway| gateway.release(txn.id));
+                self.copies.retain(|(_, owner, _)| *owner != txn.id);
+                *txn = Transaction { id: next_id, ..Transaction::default() };
+            }
+            (_, Some(round)) => self.deliver(txn, round),
+            (3..=5, None) => {
+                let table = *[1, 1, 1, 2, 2, ALL_TABLES].choose(&mut self.rng).unwrap();
+                Self::request_block(txn, (table, *BLOCKS.choose(&mut self.rng).unwrap()), Stage::Claimed);
+            }
+            (_, None) => self.take_usage(txn),
+        }
+        if let Some((gateway, owner, state)) = self.copies.choose(&mut self.rng)
+            && self.rng.random_ratio(1, 4)
+        {
+            self.gateways[*gateway].place(*owner, state.clone());
+        }
+    }
+}
+
+#[test]
+fn no_usage_is_held_beside_a_block_that_excludes_it() {
+    let mut waited = 0;
+    for seed in 0..200 {
+        let gateways = [(); GATEWAYS].map(|()| TableLocks::new(Duration::ZERO));
+        let mut world = World { rng: StdRng::seed_from_u64(seed), gateways, copies: Vec::new(), waited: 0 };
+        let mut transactions = [0, 1, 2].map(|id| Transaction { id, ..Transaction::default() });
+        for step in 3..1000 {
+            let at = world.rng.random_range(0..transactions.len());
+            world.step(&mut transactions[at], step);
+            for owner in &transactions {
+                for user in transactions.iter().filter(|user| user.id != owner.id) {
+                    let is_violated = |block: &&(u32, Block)| exclude(&[**block].into(), &user.believed_usages);
+                    let violated = owner.believed_blocks.iter().find(is_violated);
+                    assert_eq!(violated, None, "seed {seed}, step {step}: {:?}", user.believed_usages);
+                }
+            }
+        }
+        waited += world.waited;
+    }
+    assert!(waited > 100, "only {waited} blocks had to wait");
+}
+
+#[test]
+fn strength_follows_from_the_conflicts() {
+    let blocks = || BLOCKS.into_iter().chain([Block::AllButSharers]);
+    for usage in USAGES {
+        for other in USAGES {
+            assert_eq!(usage.covers(other), blocks().all(|block| block.excludes(usage) || !block.excludes(other)));
+        }
+        for (first, second) in blocks().flat_map(|first| blocks().map(move |second| (first, second))) {
+            assert_eq!(first.union(second).excludes(usage), first.excludes(usage) || second.excludes(usage));
+        }
+    }
+}
