@@ -370,7 +370,7 @@ impl ReplicaSet {
         let received = match Box::pin(tokio::time::timeout(limit, &mut receiver)).await {
             Ok(received) => received,
             Err(_) => {
-                self.expire_waits(&mut *self.leading_state()?, self.now());
+                self.expire_waits(&mut *self.leading_state()?, key..=key, self.now());
                 receiver.await
             }
         };

@@ -16,6 +16,7 @@ mod tests;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -397,11 +398,17 @@ impl LockTable {
         self.owners.range(first..below).map(|(txn, _)| *txn).collect()
     }
 
-    /// Ends the waiting of those whose time is over, or who may be part of a deadlock. `decided` tells transactions that wait for nobody any
-    /// more.
-    pub(crate) fn expire(&mut self, now: Duration, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) {
+    /// Ends the waits that have timed out or may be part of a deadlock, for spans and for these keys. `decided` tells
+    /// the transactions that wait for nobody any more.
+    pub(crate) fn expire_within(
+        &mut self,
+        keys: impl RangeBounds<Bytes>,
+        now: Duration,
+        deadlock_timeout: Duration,
+        decided: &dyn Fn(TxnId) -> bool,
+    ) {
         let mut tried = Vec::new();
-        for key in &self.queued {
+        for key in self.queued.range(keys) {
             let lock = self.keys.get_mut(key).expect("a key with waiters has a lock");
             let before = lock.queue.len();
             let mut ahead: Vec<(u64, TxnId)> = lock.holder.iter().map(|(txn, age)| (*age, *txn)).collect();

@@ -3,9 +3,12 @@
 //!
 //! A set on which nothing happens writes nothing to its log.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::ReplicaSet;
 use super::state::State;
@@ -40,7 +43,7 @@ impl ReplicaSet {
             Ok(mut state) => {
                 state.expire(now);
                 let log = self.log.get().expect("an element that leads is attached");
-                self.expire_waits(&mut state, now);
+                self.expire_waits(&mut state, .., now);
                 self.drop_silent(&mut state, log, now);
                 self.propose_upkeep(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
@@ -55,10 +58,10 @@ impl ReplicaSet {
     }
 
     /// Ends the waits for locks whose time is over.
-    pub(super) fn expire_waits(&self, state: &mut State, now: Duration) {
+    pub(super) fn expire_waits(&self, state: &mut State, keys: impl RangeBounds<Bytes>, now: Duration) {
         let State { leader: Some(leader), prepared, .. } = state else { return };
         let decided = |txn| prepared.contains_key(&txn) || leader.flight_claims.claims(txn);
-        leader.locks.expire(now, self.options.deadlock_timeout, &decided);
+        leader.locks.expire_within(keys, now, self.options.deadlock_timeout, &decided);
     }
 
     /// Drops locks and staged writes of gateways that are silent or have ended; prepared transactions keep theirs.

@@ -6,6 +6,10 @@ impl LockTable {
     fn lock(&mut self, now: Duration, txn: TxnId, patience: &Patience, key: &Bytes) -> Acquired {
         self.lock_key(now, txn, patience, key, LockMode::Exclusive)
     }
+
+    pub(super) fn expire(&mut self, now: Duration, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) {
+        self.expire_within(.., now, deadlock_timeout, decided);
+    }
 }
 
 const TIMEOUT: Duration = Duration::from_millis(100);
@@ -249,4 +253,15 @@ fn a_successor_holds_the_exported_locks_under_the_same_tenure() {
     assert_eq!(new.tenure(TxnId(1), 8), tenure);
     new.release(ms(1), TxnId(1));
     assert!(new.keys.is_empty() && new.spans.is_empty() && new.guards.is_empty() && new.holder(&key("r1")).is_none());
+}
+
+#[test]
+fn a_wait_that_expires_leaves_other_queues_to_the_tick() {
+    let mut locks = LockTable::default();
+    let mut waiters = [k(), Bytes::from_static(b"m")].map(|key| {
+        locks.lock(ms(0), TxnId(1), &patience(1, false), &key);
+        locks.lock(ms(0), TxnId(2), &patience(2, false), &key)
+    });
+    locks.expire_within(k()..=k(), ms(5000), TIMEOUT, &|_| false);
+    assert_eq!(waiters.each_mut().map(fate), [Some(Err(Some(TxnId(1)))), None]);
 }
