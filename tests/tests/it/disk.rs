@@ -128,7 +128,7 @@ async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the right to mount"]
+#[ignore = "slow: make test-long runs it"]
 async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
     // Of two copies, neither can be spared. The first instance has their witnesses.
     let mut grid =

@@ -101,7 +101,7 @@ async fn code_of(mut session: Session, statement: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an idle machine"]
+#[ignore = "slow: make test-long runs it"]
 async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
     // `make soak` lets queries spill until the disk has no room for it.
     let config = format!(

@@ -116,6 +116,7 @@ async fn t19_all_connections_broken_at_once_are_made_again_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn instances_that_cannot_speak_to_each_other_serve_by_way_of_the_third() {
     let grid = Grid::start_with(proxied()).await;
     grid.session(1)

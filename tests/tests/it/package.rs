@@ -116,7 +116,7 @@ fn manual() -> Vec<(String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the right to create network namespaces"]
+#[ignore = "slow: make test-long runs it"]
 async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
     let hosts = Hosts::make(&NAMES).unwrap();
     let folder = tempfile::tempdir().unwrap();

@@ -199,6 +199,7 @@ async fn endless_joins_end_in_time_and_hold_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn operators_over_ten_times_their_work_memory_stay_within_the_memory_limit() {
     let config = "memory_limit = '128MiB'".to_owned();
     let mut grid =

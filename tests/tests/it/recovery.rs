@@ -95,6 +95,7 @@ fn purged_sets(grid: &Grid, number: usize) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_nobody_notices() {
     let mut grid = Grid::start_with(Options { config: RETENTION.to_owned(), ..Options::default() }).await;
     let gateways = grid.gateways();

@@ -87,6 +87,7 @@ async fn change(session: &mut Session, round: i64, ddl: &str) -> Result<i64, Fai
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn no_row_is_lost_while_its_table_is_emptied_and_replaced() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);

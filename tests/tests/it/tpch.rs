@@ -57,7 +57,7 @@ fn compared(query: u32, mut rows: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "slow: make test-long runs it"]
 async fn tpch_queries_answer_as_postgresql_does() {
     let grid = Grid::start().await;
     let postgres = Postgres::start().await;
