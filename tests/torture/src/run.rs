@@ -180,7 +180,7 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     let (mut prepared, mut clients) = (Vec::new(), Vec::new());
     for kind in kinds {
         match (kind.prepare)(&stage).await {
-            Err(error) if kind.needs_routines && options.workloads.is_empty() && is_unsupported(&error) => {
+            Err(error) if kind.is_optional && options.workloads.is_empty() && is_unsupported(&error) => {
                 tell(format_args!("Skipping the workload {}: {}", kind.name, error.root_cause()));
             }
             result => {

@@ -53,7 +53,7 @@ pub(super) struct Audit {
 impl Workload for Audit {
     const NAME: &str = "audit";
     const NEEDS_INDEXES: bool = true;
-    const NEEDS_ROUTINES: bool = true;
+    const IS_OPTIONAL: bool = true;
     type Action = Action;
 
     fn create(table: &Table) -> Vec<String> {

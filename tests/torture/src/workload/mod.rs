@@ -2,6 +2,7 @@
 
 mod audit;
 mod bank;
+mod booking;
 mod drive;
 mod foreign_key;
 mod join;
@@ -34,8 +35,8 @@ trait Workload: Default + 'static {
     const NAME: &str;
     /// Whether it cannot do without indexes, constraints or sequences.
     const NEEDS_INDEXES: bool = false;
-    /// Whether it needs PL/pgSQL functions and triggers.
-    const NEEDS_ROUTINES: bool = false;
+    /// Whether it needs SQL that a grid below the newest feature level may refuse, such as triggers.
+    const IS_OPTIONAL: bool = false;
 
     /// An operation, with room for what it sees. It is stored as `{"f": …, "value": …}`.
     type Action: Clone + Serialize + DeserializeOwned;
@@ -71,8 +72,8 @@ pub struct Kind {
     pub name: &'static str,
     /// Whether it needs feature level 2.
     pub needs_indexes: bool,
-    /// Whether it needs feature level 3.
-    pub needs_routines: bool,
+    /// Whether a run of all workloads skips it if the server refuses its SQL.
+    pub is_optional: bool,
     /// Makes its tables, and gives its clients.
     pub prepare: for<'a> fn(&'a Stage) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
     /// Judges the history in a file.
@@ -92,6 +93,7 @@ pub const ALL: &[Kind] = &[
     kind::<unique::Unique>(),
     kind::<foreign_key::ForeignKey>(),
     kind::<parent_lock::ParentLock>(),
+    kind::<booking::Booking>(),
     kind::<schema::Schema>(),
     kind::<audit::Audit>(),
     kind::<join::Join>(),
@@ -101,7 +103,7 @@ const fn kind<W: Workload>() -> Kind {
     Kind {
         name: W::NAME,
         needs_indexes: W::NEEDS_INDEXES,
-        needs_routines: W::NEEDS_ROUTINES,
+        is_optional: W::IS_OPTIONAL,
         prepare: |stage| Box::pin(drive::prepare::<W>(stage)),
         check: |file, model| {
             let mut found = Anomalies::default();

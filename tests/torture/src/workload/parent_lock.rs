@@ -21,13 +21,20 @@ const ROUND: i64 = 4;
 const MIGRATION_EVERY: i64 = 7 * ROUND;
 
 /// Run in turn. Each fits any state of the tables, since some fail and some overtake others. `@` is the parent table.
-const MIGRATIONS: [&str; 8] = [
+///
+/// The foreign key that comes and goes references a third table. PostgreSQL locks both tables of a foreign key, and
+/// would deadlock on the parent and the child, which clients use in either order.
+const MIGRATIONS: [&str; 12] = [
     "ALTER TABLE @_child ADD COLUMN IF NOT EXISTS note text DEFAULT 'new'",
+    "CREATE OR REPLACE TRIGGER keep BEFORE UPDATE ON @ FOR EACH ROW EXECUTE FUNCTION @_keep()",
+    "ALTER TABLE @_child DROP CONSTRAINT IF EXISTS of_kind, ADD CONSTRAINT of_kind FOREIGN KEY (kind) REFERENCES @_kind",
     "ALTER TABLE @ SET (fillfactor = 80)",
     "CREATE INDEX IF NOT EXISTS @_visits ON @ (visits)",
     "COMMENT ON TABLE @_child IS 'children'",
     "ALTER TABLE @ ALTER visits SET NOT NULL",
     "ALTER TABLE @_child DROP COLUMN IF EXISTS note",
+    "DROP TRIGGER IF EXISTS keep ON @",
+    "ALTER TABLE @_child DROP CONSTRAINT IF EXISTS of_kind",
     "DROP INDEX IF EXISTS @_visits",
     "ALTER TABLE @ ALTER visits DROP NOT NULL",
 ];
@@ -57,17 +64,24 @@ pub(super) struct ParentLock {
 impl Workload for ParentLock {
     const NAME: &str = "parent-lock";
     const NEEDS_INDEXES: bool = true;
+    const IS_OPTIONAL: bool = true;
     type Action = Action;
 
     fn drop_tables(table: &Table) -> String {
-        format!("DROP TABLE IF EXISTS {table}_child, {table}")
+        format!("DROP TABLE IF EXISTS {table}_child, {table}_kind, {table}")
     }
 
     fn create(table: &Table) -> Vec<String> {
         let reference = format!("bigint REFERENCES {table} ON DELETE CASCADE");
+        let columns = format!("indexed {reference}, plain {reference}, kind bigint DEFAULT 1");
         vec![
+            format!(
+                "CREATE OR REPLACE FUNCTION {table}_keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'"
+            ),
+            format!("CREATE TABLE {table}_kind (id bigint PRIMARY KEY)"),
+            format!("INSERT INTO {table}_kind VALUES (1)"),
             format!("CREATE TABLE {table} (id bigint PRIMARY KEY, visits bigint DEFAULT 0)"),
-            format!("CREATE TABLE {table}_child (id bigint PRIMARY KEY, indexed {reference}, plain {reference})"),
+            format!("CREATE TABLE {table}_child (id bigint PRIMARY KEY, {columns})"),
             format!("CREATE INDEX ON {table}_child (indexed)"),
         ]
     }
