@@ -96,7 +96,10 @@ pub(crate) async fn run(
         }
         Change::Reindex(name) => editor.reindex(name).await?,
         Change::Hint { feature, table } => {
-            table.iter().try_for_each(|table| editor.find_stored_table(table).map(drop))?;
+            if let Some(name) = table {
+                let table = editor.table(editor.find_stored_table(name)?);
+                super::locking::await_maintenance_gate(&table, editor.transaction).await?;
+            }
             editor.ignore(feature);
         }
         Change::Analyze(names) => editor.analyze(&names.tables).await?,
