@@ -229,14 +229,14 @@ impl Mover<'_> {
         // The repair after a loss must not wait for clients.
         let is_planned = renewal == Renewal::Announced && stored.map.closed.is_empty();
         let _pause = if is_planned { Some(self.schema.pause_writers().await) } else { None };
-        let mut next = stored.catalog.clone();
+        // The writers may have taken seconds to end. A stream of DDL would fail every attempt with the older catalog.
+        let newer = if is_planned { self.newer_catalog(stored).await? } else { None };
+        let catalog = newer.as_ref().unwrap_or(&stored.catalog);
+        let mut next = catalog.clone();
         self.schema.renew(&mut next, if self.breaks.announce { Renewal::Quiet } else { renewal })?;
         next.insert(self.schema.map_key(), map.encode());
-        let mut changed: Vec<_> = next
-            .iter()
-            .filter(|(key, row)| stored.catalog.get(*key) != Some(row))
-            .map(|(key, _)| key.clone())
-            .collect();
+        let mut changed: Vec<_> =
+            next.iter().filter(|(key, row)| catalog.get(*key) != Some(row)).map(|(key, _)| key.clone()).collect();
         let markers = Vec::from_iter(
             changed.iter().filter(|_| renewal != Renewal::Quiet).flat_map(|key| self.schema.markers_of(key)),
         );
@@ -248,7 +248,7 @@ impl Mover<'_> {
             txn.lock_get(*set, &changed).await?;
             txn.catch_up(*set).await?;
         }
-        let version = self.schema.version(&stored.catalog)?;
+        let version = self.schema.version(catalog)?;
         for set in sets {
             let there = self.catalog(&mut txn, set).await?;
             if self.schema.version(&there)? > version {
@@ -268,6 +268,14 @@ impl Mover<'_> {
             self.schema.announce(self.schema.version(&next)?).await;
         }
         Ok(())
+    }
+
+    /// The catalog of the source, if DDL has changed it and the map is the same. It does not wait for uncommitted DDL.
+    async fn newer_catalog(&self, stored: &Stored) -> Result<Option<CatalogRows>, TxnError> {
+        let (mut reader, map_key) = (self.coordinator.begin(Options::default()), self.schema.map_key());
+        let catalog = self.catalog(&mut reader, stored.source).await?;
+        let is_newer = self.schema.version(&catalog)? > self.schema.version(&stored.catalog)?;
+        Ok((is_newer && catalog.get(&map_key) == stored.catalog.get(&map_key)).then_some(catalog))
     }
 
     /// Waits until a set has the outcomes of all that is prepared in it now.
