@@ -67,6 +67,12 @@ metrics! {
             "Latency of simple queries and of prepared statement executions, in seconds.";
         SLOW_STATEMENTS: counter quorate_slow_statements_total()
             "Statements that took at least as long as slow_statement.";
+        ONE_PHASE_COMMITS: counter quorate_one_phase_commits_total()
+            "Writing transactions that this instance committed with one message to one replica set. Includes the \
+             grid's own.";
+        TWO_PHASE_COMMITS: counter quorate_two_phase_commits_total()
+            "Writing transactions that this instance committed in two phases, because they were large or used \
+             several replica sets.";
         ERRORS: counter quorate_errors_total(sqlstate)
             "Failed statements, by SQLSTATE.";
         REFUSED_CONNECTIONS: counter quorate_refused_connections_total(sqlstate)

@@ -135,6 +135,8 @@ impl Observed {
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
         text.gauge(metrics::SPILLED, Some(self.scratch.spilled()));
+        text.counter(metrics::ONE_PHASE_COMMITS, quorate_txn::coordinator::totals::ONE_PHASE_COMMITS.get());
+        text.counter(metrics::TWO_PHASE_COMMITS, quorate_txn::coordinator::totals::TWO_PHASE_COMMITS.get());
         let (samples, sampling_time) = quorate_data::sampling_totals();
         text.counter(metrics::TABLE_SAMPLES, samples);
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);

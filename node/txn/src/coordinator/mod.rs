@@ -28,6 +28,7 @@ mod ranges;
 mod read_set;
 mod shared;
 mod spans;
+pub mod totals;
 mod transaction;
 mod writes;
 

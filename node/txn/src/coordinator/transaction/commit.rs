@@ -17,6 +17,7 @@ use crate::coordinator::error::TxnError;
 use crate::coordinator::ids::Unfinished;
 use crate::coordinator::link::{News, SetLink};
 use crate::coordinator::shared::{Delivered, Shared};
+use crate::coordinator::totals::{ONE_PHASE_COMMITS, TWO_PHASE_COMMITS};
 use crate::coordinator::{Breaks, RetryCause};
 use crate::failpoint;
 use crate::protocol::{COMMIT_BYTES_MAX, Operation, Outcome, SetId, Write};
@@ -105,15 +106,18 @@ impl Transaction {
         self.unlock(|part| !part.involved());
         // From here on locks and staged writes go with the outcome. Only where it certainly failed they are dropped by hand.
         self.committing = true;
-        let ended = match self.parts.iter().filter(|part| part.involved()).count() {
-            1 if self.parts.iter().all(|part| part.staged == 0) => Box::pin(self.commit_in_one(&id)).await,
-            _ => Box::pin(self.commit_in_several(&id)).await,
+        let (ended, total) = match self.parts.iter().filter(|part| part.involved()).count() {
+            1 if self.parts.iter().all(|part| part.staged == 0) => {
+                (Box::pin(self.commit_in_one(&id)).await, &ONE_PHASE_COMMITS)
+            }
+            _ => (Box::pin(self.commit_in_several(&id)).await, &TWO_PHASE_COMMITS),
         };
         self.committing = matches!(&ended, Ok(_) | Err(TxnError::Unknown { .. } | TxnError::Fatal(_)));
         if shared_breaks(&self.shared).unknown && matches!(ended, Err(TxnError::Unknown { .. })) {
             return Err(TxnError::conflict());
         }
         let at = ended?;
+        total.count();
         self.shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
         Ok(Some(at))
     }

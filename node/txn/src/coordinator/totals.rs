@@ -1,0 +1,23 @@
+//! Counts of the work that the coordinators of this process have done, for metrics. The protocol never reads them.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A count that only rises.
+#[derive(Debug)]
+pub struct Total(AtomicU64);
+
+/// Commits that took one message to one replica set.
+pub static ONE_PHASE_COMMITS: Total = Total(AtomicU64::new(0));
+/// Commits that were prepared first, because they involved several sets or had staged writes.
+pub static TWO_PHASE_COMMITS: Total = Total(AtomicU64::new(0));
+
+impl Total {
+    pub(crate) fn count(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The count so far.
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
