@@ -64,6 +64,7 @@ struct State {
     epochs: Vec<(Epoch, u64)>,
     roles: Arc<Roles>,
     feature_level: u32,
+    has_auto_placement: bool,
     ddl_fault: Option<DdlFault>,
 }
 
@@ -120,6 +121,7 @@ impl MemoryDatabase {
             epochs: Vec::new(),
             roles: Arc::default(),
             feature_level: u32::MAX,
+            has_auto_placement: false,
             ddl_fault: None,
         };
         MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
@@ -144,6 +146,11 @@ impl MemoryDatabase {
     pub fn secure(&self) {
         let state = &mut *lock(&self.state);
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
+    }
+
+    /// Sets the database's option PLACEMENT, which at first is `hash`.
+    pub fn set_auto_placement(&self, is_auto: bool) {
+        lock(&self.state).has_auto_placement = is_auto;
     }
 
     /// Sets the feature level that sessions see, which at first is above all.
@@ -236,6 +243,10 @@ impl Database for MemoryDatabase {
 
     fn gateways(&self) -> &dyn Gateways {
         self
+    }
+
+    fn has_auto_placement(&self) -> bool {
+        lock(&self.state).has_auto_placement
     }
 
     fn feature_level(&self) -> u32 {

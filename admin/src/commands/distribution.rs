@@ -256,6 +256,8 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
     if !loss.tables.is_empty() {
         let row = |lost: &pb::TableRows| {
             let rows = match (lost.at_least, lost.rows) {
+                (true, _) if lost.home_slot.is_some() => "all".to_owned(),
+                (false, rows) if lost.home_slot.is_some() => format!("all {rows}"),
                 (true, rows) => format!("more than {rows}"),
                 (false, 0) => "few or none".to_owned(),
                 (false, rows) => format!("about {rows}"),

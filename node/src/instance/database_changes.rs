@@ -65,7 +65,9 @@ fn refusal(refused: &Refused) -> Error {
     }
 }
 
-fn definition(NewDatabase { info, owner, template, isolation, has_ordered_sequences }: NewDatabase) -> Definition {
+fn definition(
+    NewDatabase { info, owner, template, isolation, has_ordered_sequences, has_auto_placement }: NewDatabase,
+) -> Definition {
     let default = Locale::default();
     let locale = recorded::Locale {
         collate: Some(info.locale.collate).filter(|name| *name != default.collate),
@@ -83,7 +85,7 @@ fn definition(NewDatabase { info, owner, template, isolation, has_ordered_sequen
         storage::Isolation::RepeatableRead => Some(Isolation::RepeatableRead),
         storage::Isolation::Serializable => None,
     };
-    Definition { name: info.name, owner, template, isolation, options, has_ordered_sequences }
+    Definition { name: info.name, owner, template, isolation, options, has_ordered_sequences, has_auto_placement }
 }
 
 impl DatabaseChanges {
@@ -237,6 +239,7 @@ impl Databases for DatabaseChanges {
                 is_template: options.is_template,
                 allows_connections: options.allows_connections,
                 has_ordered_sequences: options.has_ordered_sequences,
+                has_auto_placement: options.has_auto_placement,
                 by,
             },
         };

@@ -66,7 +66,7 @@ pub use schema::{SYSTEM_SCHEMAS, Schema, SchemaName, no_schema, system_schema};
 pub use search_path::SearchPath;
 pub use sequence::Sequence;
 pub use sequence::Steps;
-pub use successor::Successor;
+pub use successor::{NewPlacement, Successor};
 pub use trigger::Trigger;
 pub use user_type::{CatalogType, TypeDefinition, TypeKind, no_type, text_in_new_version, user_type_of};
 pub use view::{Updatability, View, WritableEvents};
@@ -82,6 +82,8 @@ use crate::value::{Row, Value};
 pub const PUBLIC: &str = "public";
 /// Slots of a distribution map.
 pub use crate::key::SLOTS;
+/// The slot of the tables that lie whole in one replica set. Notifications and the records of builds are there too.
+pub const HOME_SLOT: u16 = 0;
 /// Most columns of a table.
 pub const MAX_COLUMNS: usize = 1600;
 
@@ -135,8 +137,14 @@ pub struct Table {
     pub layout: Vec<Type>,
     /// The key of its rows, if it has a primary key.
     pub primary_key: Option<PrimaryKey>,
-    /// Where its rows are.
+    /// Where its rows are, unless it has a `home`.
     pub distribution: Distribution,
+    /// The one slot of all its rows and index entries. A duplicated table has none.
+    #[serde(skip)]
+    pub home: Option<u16>,
+    /// A DISTRIBUTE clause has overridden the automatic placement of its database.
+    #[serde(skip)]
+    pub is_pinned: bool,
     #[serde(skip)]
     pub indexes: Vec<Index>,
     #[serde(skip)]
@@ -339,6 +347,7 @@ impl Table {
         let sound = in_bounds
             && indexed.chain(linked.flatten().copied()).all(|id| self.columns.iter().any(|column| column.id == id))
             && self.hash_columns().iter().all(|position| key.contains(position))
+            && self.home.is_none_or(|slot| slot < SLOTS && self.distribution != Distribution::Duplicate)
             && key.iter().all(|position| self.columns[*position].not_null)
             && self.columns.iter().all(|column| self.layout.get(column.id) == Some(&column.ty))
             && (self.primary_key.is_some() || !matches!(self.distribution, Distribution::Hash(_)));

@@ -43,7 +43,7 @@ use crate::value::Value;
 /// Where rows live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// In the replica set that owns this slot of the distribution map (hash-distributed tables, by key).
+    /// In the replica set that owns this slot of the distribution map (hash-distributed tables by key, and homes).
     Slot(u16),
     /// In every replica set: for scans of hash-distributed tables.
     AllSlots,
@@ -54,13 +54,18 @@ pub enum Placement {
 impl Placement {
     /// Where a table's rows and entries are when nothing more is known.
     pub fn of_all(table: &Table) -> Placement {
-        if table.distribution == Distribution::Duplicate { Placement::Duplicate } else { Placement::AllSlots }
+        match table.home {
+            Some(slot) => Placement::Slot(slot),
+            None if table.distribution == Distribution::Duplicate => Placement::Duplicate,
+            None => Placement::AllSlots,
+        }
     }
 
     /// Where the entries are whose first parts have these values. [`Placement::AllSlots`] if they lie beside rows that may be anywhere; the key of such
     /// an entry ends with that of its row. Those with NULL do so in a global index too, lest they all meet in one slot.
     pub fn of_entries(table: &Table, index: &Index, values: &[Value]) -> Result<Placement, Error> {
         let hashed: Option<Vec<&Value>> = match &table.distribution {
+            _ if table.home.is_some() => None,
             _ if index.is_global(table) => index.is_whole(values).then(|| values.iter().collect()),
             Distribution::Hash(hash) => {
                 hash.iter().map(|column| values.get(index.part_of(table.columns[*column].id)?)).collect()
@@ -78,6 +83,7 @@ impl Placement {
         let damaged = || Error::corrupted(format!("a key of table \"{}\" is damaged", table.name));
         let columns = key.get(key::STORAGE_ID_LENGTH..).ok_or_else(damaged)?;
         match &table.distribution {
+            _ if table.home.is_some() => Ok(Placement::of_all(table)),
             Distribution::Duplicate => Ok(Placement::Duplicate),
             Distribution::RowId => Ok(Placement::Slot(u16::from_be_bytes(*columns.first_chunk().ok_or_else(damaged)?))),
             Distribution::Hash(hash) if hash == table.key_columns() => Ok(Placement::Slot(key::slot_of_bytes(columns))),
@@ -223,6 +229,10 @@ pub trait Database: Send + Sync {
     }
     /// Whether the values of sequences with `CACHE 1` increase across gateways.
     fn has_ordered_sequences(&self) -> bool {
+        false
+    }
+    /// Whether new tables without a DISTRIBUTE clause start whole in the home slot.
+    fn has_auto_placement(&self) -> bool {
         false
     }
     /// The numbers of sequences that this gateway holds.

@@ -18,6 +18,7 @@ mod indexes;
 mod locks;
 mod names;
 mod partitions;
+mod placement;
 mod policies;
 mod privileges;
 mod rewrite;
@@ -159,9 +160,9 @@ impl Editor<'_> {
     }
 
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
-        if self.context.catalog.table_by_id(table.id).is_some_and(|old| old.successor.is_some()) {
+        if let Some(change) = self.context.catalog.table_by_id(table.id).and_then(|old| old.successor.as_ref()) {
             let message =
-                format!("table \"{}\" cannot be altered while a column type change is in progress", table.name);
+                format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)
                 .with_hint("Retry when the change no longer appears in pg_stat_progress_create_index."));
         }
@@ -189,7 +190,8 @@ impl Editor<'_> {
         self.save(table)
     }
 
-    fn save_sequence(&mut self, sequence: Sequence) {
+    fn save_sequence(&mut self, mut sequence: Sequence) {
+        self.place_counter(&mut sequence);
         self.store(Description::Sequence(sequence));
     }
 

@@ -211,7 +211,11 @@ impl Build {
         };
         table = successor.table(&table);
         table.indexes.iter_mut().for_each(|index| index.building = false);
-        let (catalog, column) = (catalog.with(Description::Table(table)), &old.columns[successor.column]);
+        let catalog = catalog.with(Description::Table(table));
+        if successor.placement.is_some() {
+            return Ok(catalog);
+        }
+        let column = &old.columns[successor.column];
         let Some(identity) = catalog.sequence_of(old, column).filter(|_| column.is_identity()) else {
             return Ok(catalog);
         };

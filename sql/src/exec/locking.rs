@@ -159,7 +159,10 @@ async fn lock_table(
     keys.extend(gates.map(|gate| SystemRow::gate(table.id, gate)).map(|row| (row.placement, row.key)));
     if mode == TableLock::RowExclusive {
         transaction.lock_table(table, mode, waits).await?;
-        keys.push((Placement::Slot(0), [&rows[..], &rand::random::<u128>().to_be_bytes()].concat().into()));
+        keys.push((
+            Placement::Slot(table.home.unwrap_or(0)),
+            [&rows[..], &rand::random::<u128>().to_be_bytes()].concat().into(),
+        ));
     }
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
     let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
@@ -168,7 +171,8 @@ async fn lock_table(
         transaction.lock_table(table, mode, waits).await?;
     }
     if mode >= TableLock::Share {
-        transaction.lock_range(Placement::AllSlots, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
+        let placement = table.home.map_or(Placement::AllSlots, Placement::Slot);
+        transaction.lock_range(placement, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
     }
     Ok(())
 }

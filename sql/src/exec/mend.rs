@@ -37,7 +37,7 @@ pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<String>, E
     for table in catalog.tables() {
         let building = table.indexes.iter().filter(|index| index.building);
         let building = building.map(|index| (index.id, format!("the build of index \"{}\"", index.name)));
-        let changing = table.successor.iter().map(|new| (new.storage_id, "a column type change".to_owned()));
+        let changing = table.successor.iter().map(|new| (new.storage_id, new.description().to_owned()));
         for (index, what) in building.chain(changing) {
             let build = Build { table: table.id, index, process_id: 0, rows_done: 0, from: None };
             repeated(|| build.end(false, database)).await?;

@@ -492,10 +492,12 @@ async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut d
 /// The twin of a row, as it is stored and whole.
 pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementContext) -> Result<(Record, Row), Error> {
     let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
-    twins.semantics.apply(|| {
-        row[twins.column] = twins.value.eval(&scope, old)?;
-        complete(&twins.target, &scope, None, &mut row)
-    })?;
+    if let Some((column, value)) = &twins.conversion {
+        twins.semantics.apply(|| {
+            row[*column] = value.eval(&scope, old)?;
+            complete(&twins.target, &scope, None, &mut row)
+        })?;
+    }
     let key = table.twin_key(key);
     Ok((
         Record {
@@ -508,6 +510,17 @@ pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementCont
     ))
 }
 
+/// Storage picks an id's slot in a set that the transaction writes to. At a home that is always the same set, where
+/// the rows would stay when their table spreads, so these ids take all slots in turn.
+fn new_row_id(table: &Table, transaction: &mut dyn Transaction) -> [u8; 16] {
+    let mut id = transaction.new_row_id();
+    if table.home.is_some() {
+        let slot = u16::from_be_bytes([id[14], id[15]]) % key::SLOTS;
+        id[..2].copy_from_slice(&slot.to_be_bytes());
+    }
+    id
+}
+
 fn new_row(
     target: &Target,
     row: &[Value],
@@ -517,7 +530,7 @@ fn new_row(
     let table = &target.table;
     let key = match table.primary_key {
         Some(_) => table.key_of(row)?,
-        None => [&key::storage_prefix(table.storage_id)[..], &transaction.new_row_id()].concat().into(),
+        None => [&key::storage_prefix(table.storage_id)[..], &new_row_id(table, transaction)].concat().into(),
     };
     key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
     Ok(Record {

@@ -14,7 +14,6 @@ use super::pushdown::Pushed;
 pub(super) use super::reader::KEYS_AT_ONCE;
 use super::reader::RangeReader;
 use super::{BATCH_ROWS, Frame, Reader, SelectStream, StatementContext};
-use crate::catalog::Distribution;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::logical::conditions::KeyValues;
@@ -572,16 +571,15 @@ fn key_range(
     if start >= end {
         return Ok(None);
     }
-    let placement = match (&table.distribution, &range.slot) {
-        (Distribution::Duplicate, _) => Placement::Duplicate,
-        (_, Some(values)) => {
+    let placement = match (Placement::of_all(table), &range.slot) {
+        (Placement::AllSlots, Some(values)) => {
             let values = values.iter().map(|value| value.eval(&scope, &[])).collect::<Result<Vec<_>, _>>()?;
             if values.iter().any(Value::is_null) {
                 return Ok(None);
             }
             Placement::Slot(key::slot(&values)?)
         }
-        _ => Placement::AllSlots,
+        (whole, _) => whole,
     };
     Ok(Some((placement, start..end)))
 }

@@ -111,6 +111,9 @@ impl Session {
         if self.database.has_ordered_sequences() {
             self.settings.preset("quorate.sequences", "ordered");
         }
+        if self.database.has_auto_placement() {
+            self.settings.preset("quorate.placement", "auto");
+        }
         if own.locale != Locale::default() {
             self.settings.preset("lc_collate", &own.locale.collate);
             self.settings.preset("lc_ctype", &own.locale.ctype);
@@ -203,9 +206,12 @@ impl Session {
             DatabaseAction::Drop { .. } | DatabaseAction::Rename(_) => None,
         };
         // A manager of an earlier release would ignore the option, and apply a command that the others refuse.
-        let (feature, needed) = match options.and_then(|options| options.has_ordered_sequences) {
-            Some(_) => ("the option SEQUENCES", Feature::OrderedSequences.level()),
-            None => (tag, Feature::SqlDatabases.level()),
+        let (feature, needed) = match options {
+            Some(it) if it.has_ordered_sequences.is_some() => {
+                ("the option SEQUENCES", Feature::OrderedSequences.level())
+            }
+            Some(it) if it.has_auto_placement.is_some() => ("the option PLACEMENT", Feature::HomePlacement.level()),
+            _ => (tag, Feature::SqlDatabases.level()),
         };
         if level < needed {
             let message = format!(
@@ -259,7 +265,8 @@ impl Session {
         let template = (!template.is_builtin).then_some(template.oid);
         let (isolation, has_ordered_sequences) =
             (self.database_isolation().await?, create.options.has_ordered_sequences);
-        let new = NewDatabase { info, owner, template, isolation, has_ordered_sequences };
+        let has_auto_placement = create.options.has_auto_placement;
+        let new = NewDatabase { info, owner, template, isolation, has_ordered_sequences, has_auto_placement };
         let (cancel, mut deadline) = (self.cancel.clone(), self.deadline());
         let interrupt = async move {
             let never = pin!(std::future::pending::<std::convert::Infallible>());

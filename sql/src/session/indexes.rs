@@ -157,7 +157,7 @@ impl Session {
             Ok(true) => Ok(()),
             Ok(false) => filled.and(Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "the index build or column type change was aborted",
+                "the index build or online table change was aborted",
             )
             .with_detail(
                 "Another session dropped or altered the object, or another instance took over the operation and \

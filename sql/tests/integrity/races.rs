@@ -1,5 +1,5 @@
 //! Sessions at gateways of their own race for few keys, step by step in a seeded order, while indexes are built and dropped, a column changes its type, and
-//! gateways are killed. Each has one of the isolation levels.
+//! gateways are killed. Each has one of the isolation levels. With automatic placement, the tables also move.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -26,7 +26,8 @@ const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY, code bigint);
 const LEVELS: [&str; 4] = ["serializable", "serializable", "repeatable read", "read committed"];
 
 /// Each with the query that finds it.
-const WRONGS: [(&str, &str); 2] = [
+const WRONGS: [(&str, &str); 3] = [
+    ("a lost row", "SELECT count(*) FROM parent WHERE id % 129 > 0 HAVING count(*) <> 516"),
     ("a duplicate", "SELECT seat FROM child GROUP BY 1 HAVING count(owner) > 1"),
     (
         "an orphan",
@@ -42,7 +43,9 @@ struct Told {
     sets: Cell<i64>,
     /// The highest value whose setting was acknowledged.
     floor: Cell<i64>,
+    /// The indexes that were built, or with `moves` the tables that were moved online.
     built: Cell<u64>,
+    moves: bool,
     wrong: RefCell<Option<String>>,
 }
 
@@ -102,10 +105,22 @@ impl Told {
         self.attempt(session, &sql).await;
     }
 
+    async fn move_tables(&self, session: &mut Session, rng: &mut StdRng) {
+        self.attempt(session, "CREATE UNIQUE INDEX IF NOT EXISTS by_id ON parent ((-id))").await;
+        for table in ["parent", "child", "ticket"] {
+            let clause = ["DISTRIBUTE BY HASH", "DISTRIBUTE BY DEFAULT", "DUPLICATE"][rng.random_range(0..3)];
+            let has_moved = self.attempt(session, &format!("ALTER TABLE {table} {clause}")).await.is_some();
+            self.built.update(|built| built + u64::from(has_moved && table == "parent"));
+        }
+    }
+
     async fn administer(&self, session: &mut Session, rng: &mut StdRng) {
         for build in session.index_builds().await.unwrap() {
             // A collision is as good an end as any.
             drop(session.continue_build(build).await);
+        }
+        if self.moves {
+            return self.move_tables(session, rng).await;
         }
         let kind = ["", "UNIQUE", "UNIQUE"][rng.random_range(0..3)];
         if self.attempt(session, &format!("CREATE {kind} INDEX by_code ON parent (code)")).await.is_some() {
@@ -137,8 +152,10 @@ async fn judge(session: &mut Session) -> Result<(), String> {
 }
 
 /// How many indexes were built, or what went wrong.
-fn simulate(seed: u64, fault: Option<Fault>) -> Result<u64, String> {
-    let (memory, told, mut rng) = (MemoryDatabase::new(), &Told::default(), StdRng::seed_from_u64(seed));
+fn simulate(seed: u64, fault: Option<Fault>, moves: bool) -> Result<u64, String> {
+    let (memory, told, mut rng) =
+        (MemoryDatabase::new(), &Told { moves, ..Told::default() }, StdRng::seed_from_u64(seed));
+    memory.set_auto_placement(moves);
     let mut observer = session(memory.clone());
     block_on(run(&mut observer, SCHEMA)).unwrap();
     let start = |number: usize, rng: &mut StdRng| {
@@ -174,8 +191,16 @@ fn simulate(seed: u64, fault: Option<Fault>) -> Result<u64, String> {
 #[test]
 fn no_duplicate_no_orphan_no_number_twice_and_no_wrong_entry() {
     let built: u64 =
-        seeds(30).map(|seed| simulate(seed, None).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"))).sum();
+        seeds(30).map(|seed| simulate(seed, None, false).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"))).sum();
     assert!(built >= seeds(30).count() as u64, "{built} indexes were built: that proves little");
+}
+
+#[test]
+fn tables_move_without_losing_a_row_or_an_entry() {
+    let moved: u64 =
+        seeds(8).map(|seed| simulate(seed, None, true).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"))).sum();
+    assert!(moved >= seeds(8).count() as u64, "{moved} tables were moved: that proves little");
+    assert!((0..100).any(|seed| simulate(seed, Some(Fault::TablesAreNotCompared), true).is_err()));
 }
 
 #[test]
@@ -191,7 +216,8 @@ fn every_planted_fault_is_found() {
         (Fault::EpochsAreNotCompared, "an outdated number"),
         (Fault::ConstraintsReadAsClientsDo, "an orphan"),
     ] {
-        let found = (0..300).any(|seed| simulate(seed, Some(fault)).is_err_and(|wrong| wrong.starts_with(shows_as)));
+        let found =
+            (0..300).any(|seed| simulate(seed, Some(fault), false).is_err_and(|wrong| wrong.starts_with(shows_as)));
         assert!(found, "{fault:?} never showed as {shows_as}");
     }
 }

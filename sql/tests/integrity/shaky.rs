@@ -71,6 +71,10 @@ impl Database for Shaky {
         self.memory.feature_level()
     }
 
+    fn has_auto_placement(&self) -> bool {
+        self.memory.has_auto_placement()
+    }
+
     fn cached_catalog(&self) -> Arc<Catalog> {
         self.memory.cached_catalog()
     }

@@ -102,7 +102,9 @@ async fn indexes_change_no_answer() {
     let (mut asked, mut by_index) = (0, 0);
     for seed in seeds(40) {
         let rng = &mut StdRng::seed_from_u64(seed);
-        let mut session = session(MemoryDatabase::new());
+        let memory = MemoryDatabase::new();
+        memory.set_auto_placement(seed % 3 == 0);
+        let mut session = session(memory);
         let end = pick(
             rng,
             &[

@@ -11,7 +11,7 @@ use crate::distribution::{ALL_KINDS, map, refused};
 use crate::lifecycle::{count, until};
 
 /// The command that `dbStatus` names for a loss, once it does.
-async fn last_resort(grid: &Grid) -> String {
+pub(super) async fn last_resort(grid: &Grid) -> String {
     eventually("dbStatus names the last resort", SETTLE, async || {
         let steps = grid.status().await?.next_steps;
         let named = steps

@@ -63,6 +63,7 @@ mod partial;
 mod partial_in_doubt;
 mod pgbench;
 mod pipelines;
+mod placement;
 mod probes;
 mod psql;
 mod pushdown;

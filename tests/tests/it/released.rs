@@ -175,6 +175,9 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
         session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
     }
     assert_eq!(session.refused("ALTER DATABASE demo SEQUENCES ordered").await, "0A000");
+    for sql in ["ALTER DATABASE demo PLACEMENT auto", "ALTER TABLE account DUPLICATE"] {
+        assert_eq!(session.refused(sql).await, "0A000", "{sql}");
+    }
     drop(session);
     grid.session(2).batch("CALL shop.sell(3)").await.unwrap();
     use_level_2(&grid, 1, "mixed", backups).await;

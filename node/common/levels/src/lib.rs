@@ -91,6 +91,8 @@ features! {
     TableLocks = 4,
     /// Sequences whose values increase across instances, and the database option that selects them.
     OrderedSequences = 4,
+    /// Tables that lie whole in one slot, the database option that selects them, and changes of a distribution.
+    HomePlacement = 4,
     /// A leader passes its locks to the successor of a leadership transfer.
     LockTransfer = 4,
     /// A continuous grid backup is recorded, and starts a job for each new database.

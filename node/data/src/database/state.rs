@@ -75,6 +75,7 @@ pub(crate) struct DatabaseState {
     /// Whether sessions begin with `quorate.row_locks = postgresql`.
     pub(crate) has_postgresql_locks: bool,
     pub(crate) has_ordered_sequences: AtomicBool,
+    pub(crate) has_auto_placement: AtomicBool,
     pub(crate) blocks: storage::SequenceBlocks,
 }
 
@@ -164,6 +165,7 @@ impl DatabaseState {
             isolation: directory.isolation,
             has_postgresql_locks: directory.options.has_postgresql_locks,
             has_ordered_sequences: AtomicBool::new(directory.options.has_ordered_sequences),
+            has_auto_placement: AtomicBool::new(directory.options.has_auto_placement),
             blocks: storage::SequenceBlocks::default(),
         };
         inner.durability.take_order(directory.durability);
@@ -175,6 +177,7 @@ impl DatabaseState {
         self.level.store(level, Ordering::Relaxed);
         self.loaded.store(directory.loaded, Ordering::Relaxed);
         self.has_ordered_sequences.store(directory.options.has_ordered_sequences, Ordering::Relaxed);
+        self.has_auto_placement.store(directory.options.has_auto_placement, Ordering::Relaxed);
         self.router.set_directory(directory);
         self.coordinator.watch(&sets_of(directory));
         *self.recorded.write() = (sets_of(directory), directory.map.version);

@@ -174,7 +174,7 @@ impl Database {
         )
     }
 
-    /// How many rows one set owns of each table that is spread over the sets.
+    /// How many rows one set owns of each table that is not duplicated.
     pub fn census(&self, set: SetId) -> BoxFuture<'_, Result<Vec<pb::TableRows>, Error>> {
         Box::pin(async move {
             let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
@@ -194,6 +194,7 @@ impl Database {
                     rows,
                     at_least,
                     referenced_by: known.catalog.referrers(table),
+                    home_slot: table.home.map(u32::from),
                 });
             }
             Ok(counted)

@@ -158,6 +158,10 @@ impl storage::Database for Database {
         self.inner.roles.change(change).await
     }
 
+    fn has_auto_placement(&self) -> bool {
+        self.inner.has_auto_placement.load(Ordering::Relaxed)
+    }
+
     fn has_ordered_sequences(&self) -> bool {
         self.inner.has_ordered_sequences.load(Ordering::Relaxed)
     }

@@ -27,7 +27,7 @@ impl SessionTransaction {
     pub(super) fn has_plain_routing(&self, table: &Table) -> bool {
         let map = &self.known.map;
         self.database.feature_level() >= Feature::Descriptors.level()
-            && Placement::of_all(table) == Placement::AllSlots
+            && Placement::of_all(table) != Placement::Duplicate
             && map.closed.is_empty()
             && map.slots().all(|(slot, _)| map.target(slot).is_none())
     }

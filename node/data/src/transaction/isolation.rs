@@ -55,7 +55,7 @@ pub(super) struct ReadView {
     pub(super) view: View,
     pub(super) cut: CutAt,
     /// Tables not yet passed to the transaction for validation.
-    used: IdSet,
+    pub(super) used: IdSet,
     /// Tables still to be compared in the view.
     unseen: IdSet,
     /// The map's routing version when the view was detached.
@@ -180,6 +180,9 @@ impl SessionTransaction {
     }
 
     /// Called before a read in the view: takes a global read snapshot if this kind of read needs one.
+    ///
+    /// A database of one set needs it too. A staged commit leaves uncertain versions (rule 3, uncertainty interval),
+    /// and a REPEATABLE READ block or a cursor can neither move its snapshot past them nor be retried.
     pub(super) async fn take_view_cut(&mut self, scan: bool) -> Result<(), Error> {
         let routing = self.known.map.routing;
         let Some(weak) = &mut self.weak else { return Ok(()) };

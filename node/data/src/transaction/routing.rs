@@ -6,6 +6,7 @@
 mod batch;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,10 +44,20 @@ pub(super) struct Partial {
 }
 
 impl SessionTransaction {
-    /// The set in which copies of duplicate rows are read: one in use already, else one led nearby.
+    /// The set in which copies of duplicate rows are read: one in use already or about to be, else one led nearby.
     pub(super) fn reading_set(&self) -> SetId {
         let nearby = || self.known.sets[self.database.gateway.instance() as usize % self.known.sets.len()].0;
-        self.wrote_to.last().copied().or(self.read_from).unwrap_or_else(nearby)
+        self.wrote_to.last().copied().or(self.read_from).or_else(|| self.home_in_use()).unwrap_or_else(nearby)
+    }
+
+    /// The set of a home that the running statement uses. A read elsewhere would add a participant to the commit.
+    fn home_in_use(&self) -> Option<SetId> {
+        if !self.database.has_auto_placement.load(Ordering::Relaxed) {
+            return None;
+        }
+        let in_view = self.weak.iter().flat_map(|weak| weak.read_view.used.iter());
+        let slot = self.pending.iter().chain(in_view).find_map(|id| self.known.catalog.table_by_id(*id)?.home)?;
+        (!self.known.map.closed.contains(&slot)).then(|| self.known.map.owner(slot))
     }
 
     /// The sets that are read, ascending.

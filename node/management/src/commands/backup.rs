@@ -33,6 +33,9 @@ pub enum Change {
         /// See [`Options::has_ordered_sequences`](crate::model::options::Options::has_ordered_sequences).
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_ordered_sequences: bool,
+        /// See [`Options::has_auto_placement`](crate::model::options::Options::has_auto_placement).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_auto_placement: bool,
     },
     /// Steers the jobs of a location, or all.
     Steer {

@@ -23,6 +23,9 @@ pub struct Definition {
     /// Whether `SEQUENCES` is `ordered`, if the statement says so. Needs feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_ordered_sequences: Option<bool>,
+    /// Whether `PLACEMENT` is `auto`, if the statement says so. Needs feature level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_auto_placement: Option<bool>,
 }
 
 /// A change of a database. `Claim` and `Complete` come from the active manager.
@@ -86,6 +89,9 @@ pub enum Change {
         /// Whether `SEQUENCES` is `ordered`. Needs feature level 4.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         has_ordered_sequences: Option<bool>,
+        /// Whether `PLACEMENT` is `auto`. Needs feature level 4.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        has_auto_placement: Option<bool>,
         /// The user, for the events.
         by: String,
     },

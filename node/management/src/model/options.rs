@@ -66,6 +66,9 @@ pub struct Options {
     /// `SEQUENCES ordered`: the values of sequences with `CACHE 1` increase across instances.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_ordered_sequences: bool,
+    /// `PLACEMENT auto`: new tables without a DISTRIBUTE clause start whole in one replica set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_auto_placement: bool,
 }
 
 impl Options {

@@ -67,7 +67,8 @@ impl<P: Port> AdminService<P> {
         loss
     }
 
-    /// Evicted sets that work are counted. Slots are filled alike, so one that works tells what the others held.
+    /// Evicted sets that work are counted. Hashed tables fill all slots alike, so a set that works tells what the
+    /// others held. A table with a home is lost whole or not at all.
     async fn count(
         &self,
         model: &Model,
@@ -98,8 +99,18 @@ impl<P: Port> AdminService<P> {
         }
         let counted = try_join_all(weights.keys().map(|set| self.port.census(database, *set))).await?;
         let mut tables: BTreeMap<String, pb::TableRows> = BTreeMap::new();
-        for (of_set, weight) in counted.into_iter().zip(weights.values()) {
+        let is_kept = |owner: &SetId| !evicted.contains(owner) && database.sets.iter().any(|set| set.id == *owner);
+        for (of_set, (set, weight)) in counted.into_iter().zip(&weights) {
             for table in of_set {
+                if let Some(slot) = table.home_slot {
+                    let owner = owners.get(slot as usize);
+                    if owner == Some(set) && evicted.contains(set) {
+                        tables.insert(table.table.clone(), table);
+                    } else if !owner.is_some_and(is_kept) {
+                        tables.entry(table.table.clone()).or_insert(pb::TableRows { rows: 0, at_least: true, ..table });
+                    }
+                    continue;
+                }
                 let sum = tables.entry(table.table.clone()).or_insert(pb::TableRows { rows: 0, ..table.clone() });
                 sum.rows += (table.rows as f64 * weight).round() as u64;
                 sum.at_least |= table.at_least;

@@ -133,6 +133,8 @@ impl<P: Port> AdminService<P> {
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_postgresql_locks);
             let has_ordered_sequences = model.level >= Feature::OrderedSequences.level()
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_ordered_sequences);
+            let has_auto_placement = model.level >= Feature::HomePlacement.level()
+                && described.as_ref().is_some_and(|(_, settings)| settings.options.has_auto_placement);
             let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
                 wish: wish.clone(),
@@ -141,6 +143,7 @@ impl<P: Port> AdminService<P> {
                 locale: choice.origin.locale,
                 has_postgresql_locks,
                 has_ordered_sequences,
+                has_auto_placement,
                 isolation: isolation.filter(|_| model.level >= Feature::GridBackups.level()),
             };
             let command = Command::Backup { name: name.to_owned(), change: change.clone(), at_ms: 0 };

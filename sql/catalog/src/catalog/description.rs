@@ -29,6 +29,8 @@ const TABLE_WITH_SEMANTICS: u8 = 6;
 const DESCRIPTOR: u8 = 7;
 const NAMES: u8 = 8;
 const INITIAL_SCHEMA_DROPPED: u8 = 9;
+/// As [`DESCRIPTOR`], for a table whose placement depends on fields that earlier binaries would ignore.
+const PLACED_DESCRIPTOR: u8 = 10;
 
 /// What one row of the catalog describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +98,7 @@ impl Table {
             (keys().any(|ty| ty.element().is_some()), "an array in a key or index"),
             (self.columns.iter().any(|column| column.collation.is_some()), "an ICU collation"),
             (self.view.is_some(), "a view"),
+            (self.needs_home_placement(), "this placement"),
             (self.partitioning.is_some() || self.parent.is_some(), "a partitioned table"),
             (!self.triggers.is_empty() || !self.disabled_foreign_keys.is_empty(), "a trigger"),
             (!self.policies.is_empty() || self.row_security || self.forces_row_security, "row-level security"),
@@ -168,6 +171,7 @@ impl Description {
     pub fn feature_level_of(row: &[u8]) -> u32 {
         match row.first() {
             Some(&TABLE) => 1,
+            Some(&PLACED_DESCRIPTOR) => Feature::HomePlacement.level(),
             Some(&ACL) if Description::decode(row).is_ok_and(|acl| acl.feature_of_level_3().is_some()) => 3,
             Some(&(CONSTRAINED_TABLE | SEQUENCE | STATISTICS | ACL)) => 2,
             _ => 3,
@@ -224,7 +228,7 @@ impl Description {
             SEQUENCE => Description::Sequence(positional::decode_sequence(bytes)?),
             STATISTICS => Description::Statistics(take(&mut bytes)?),
             ACL => Description::Acl(take(&mut bytes)?),
-            DESCRIPTOR => descriptor::decode(bytes)?,
+            DESCRIPTOR | PLACED_DESCRIPTOR => descriptor::decode(bytes)?,
             NAMES => Description::Names(take(&mut bytes)?),
             INITIAL_SCHEMA_DROPPED if bytes.is_empty() => Description::InitialSchemaDropped,
             _ => return Err(Error::corrupted("a catalog row has an unknown format")),

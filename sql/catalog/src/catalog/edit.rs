@@ -34,6 +34,8 @@ impl Table {
             layout: Vec::new(),
             primary_key: None,
             distribution: Distribution::RowId,
+            home: None,
+            is_pinned: false,
             indexes: Vec::new(),
             checks: Vec::new(),
             foreign_keys: Vec::new(),

@@ -189,6 +189,7 @@ impl Index {
     pub fn is_global(&self, table: &Table) -> bool {
         let has_all = |hash: &[usize]| hash.iter().all(|column| self.part_of(table.columns[*column].id).is_some());
         match &table.distribution {
+            _ if table.home.is_some() => false,
             Distribution::Duplicate => false,
             Distribution::Hash(hash) if has_all(hash) => self.global,
             Distribution::Hash(_) | Distribution::RowId => self.global || self.unique,

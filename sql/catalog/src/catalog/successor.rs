@@ -1,15 +1,24 @@
-//! What a table is to become while the type of a column is changed online.
+//! The shadow table of an online change of a column's type, or of a table's placement.
 //!
-//! Every row has a twin under another storage id, with the same key behind that and so in the same slot. Twins and their entries are maintained and
-//! built as the entries of a new index are; when all are there, one change of the catalog makes them the table.
+//! Every row has a twin under another storage id, with the same key behind that. Twins and their entries are maintained
+//! and built as the entries of a new index are. When all are there, one change of the catalog makes them the table.
+//! A storage id therefore never changes its placement.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Index, Table};
+use super::{Distribution, Index, Table};
 use crate::corrections::Semantics;
 use crate::key;
 use crate::types::Type;
+
+/// The fields of a [`Table`] that say where its rows are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewPlacement {
+    pub distribution: Distribution,
+    pub home: Option<u16>,
+    pub is_pinned: bool,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
@@ -24,14 +33,32 @@ pub struct Successor {
     /// Every gateway computes the twins with these, so that each finds the index entries of the others' twins.
     #[serde(skip)]
     pub semantics: Semantics,
+    /// Set if the rows only move. `column`, `ty` and `using` then have no meaning.
+    #[serde(skip)]
+    pub placement: Option<NewPlacement>,
 }
 
 impl Successor {
+    /// The successor of a table that is to become `new`, which differs only in its placement and its storage ids.
+    pub fn moving_to(new: Table, semantics: Semantics) -> Successor {
+        let Table { storage_id, indexes, distribution, home, is_pinned, .. } = new;
+        let placement = Some(NewPlacement { distribution, home, is_pinned });
+        Successor { storage_id, column: 0, ty: Type::Bool, using: String::new(), indexes, semantics, placement }
+    }
+
+    /// Names the change in messages.
+    pub fn description(&self) -> &'static str {
+        if self.placement.is_some() { "a change of its distribution" } else { "a column type change" }
+    }
+
     /// The description of the twins of `old`'s rows.
     pub fn table(&self, old: &Table) -> Table {
         let mut table =
             Table { storage_id: self.storage_id, indexes: self.indexes.clone(), successor: None, ..old.clone() };
         table.columns.iter_mut().for_each(|column| column.missing = None);
+        if let Some(NewPlacement { distribution, home, is_pinned }) = self.placement.clone() {
+            return Table { distribution, home, is_pinned, ..table };
+        }
         table.columns[self.column].ty = self.ty.clone();
         table.layout[old.columns[self.column].id] = self.ty.clone();
         table
@@ -42,6 +69,11 @@ impl Table {
     /// The key that the twin of a row has in this table.
     pub fn twin_key(&self, row_key: &[u8]) -> Bytes {
         [&key::storage_prefix(self.storage_id), &row_key[key::STORAGE_ID_LENGTH..]].concat().into()
+    }
+
+    /// Whether a binary that knows neither homes nor changes of placement would look for rows in the wrong slots.
+    pub(super) fn needs_home_placement(&self) -> bool {
+        self.home.is_some() || self.successor.as_ref().is_some_and(|successor| successor.placement.is_some())
     }
 
     /// All indexes that have entries, those of its successor included.

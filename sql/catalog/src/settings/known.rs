@@ -152,6 +152,12 @@ pub(super) static KNOWN: &[Known] = &[
         "Accepted for compatibility with earlier releases; it has no effect.",
     ),
     known(
+        "quorate.placement",
+        "hash",
+        Kind::Fixed,
+        "The database's option PLACEMENT when the session began: hash or auto.",
+    ),
+    known(
         "quorate.work_memory",
         "0",
         Kind::Kilobytes,

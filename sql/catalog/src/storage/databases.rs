@@ -26,6 +26,8 @@ pub struct NewDatabase {
     pub isolation: Isolation,
     /// Whether SEQUENCES is `ordered`; `None` for the template's option, or else the grid's default.
     pub has_ordered_sequences: Option<bool>,
+    /// Whether PLACEMENT is `auto`; `None` for the template's option, or else `hash`.
+    pub has_auto_placement: Option<bool>,
 }
 
 /// A change of an existing database.

@@ -136,6 +136,13 @@ impl Reader<'_> {
             AlterOperation::SetUnlogged(is_unlogged)
         } else if let Some(options) = self.parameter_action()? {
             AlterOperation::SetOptions(options)
+        } else if self.words(&["DISTRIBUTE", "BY", "DEFAULT"]) {
+            AlterOperation::Distribute(None)
+        } else if self.words(&["DISTRIBUTE", "BY", "HASH"]) {
+            let columns = self.sees_parenthesis().then(|| self.names_in_parentheses()).transpose()?;
+            AlterOperation::Distribute(Some(super::ddl::DistributeBy::Hash(columns.unwrap_or_default())))
+        } else if let Some(by) = self.distribution()? {
+            AlterOperation::Distribute(Some(by))
         } else if self.words(&["CLUSTER", "ON"]) {
             AlterOperation::ClusterOn(self.identifier()?)
         } else if self.storage_action()? {

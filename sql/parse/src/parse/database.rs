@@ -49,6 +49,8 @@ pub struct DatabaseOptions {
     pub allows_connections: Option<bool>,
     /// Whether SEQUENCES is `ordered`.
     pub has_ordered_sequences: Option<bool>,
+    /// Whether PLACEMENT is `auto`.
+    pub has_auto_placement: Option<bool>,
 }
 
 impl DatabaseStatement {
@@ -104,6 +106,15 @@ impl WrittenOption {
         }
     }
 
+    fn is_auto(&self) -> Result<bool, Error> {
+        match self.value.as_deref().map(str::to_lowercase).as_deref() {
+            None | Some("hash") => Ok(false),
+            Some("auto") => Ok(true),
+            Some(other) => Err(invalid(format!("invalid value for option \"placement\": \"{other}\""))
+                .with_hint("Valid values are \"hash\" and \"auto\".")),
+        }
+    }
+
     fn connection_limit(&self) -> Result<i32, Error> {
         match self.value.as_deref().map_or(Ok(-1), str::parse) {
             Ok(limit @ -1..) => Ok(limit),
@@ -124,6 +135,7 @@ impl DatabaseOptions {
             "is_template" => self.is_template = Some(option.boolean(false)?),
             "allow_connections" => self.allows_connections = Some(option.boolean(true)?),
             "sequences" => self.has_ordered_sequences = Some(option.is_ordered()?),
+            "placement" => self.has_auto_placement = Some(option.is_auto()?),
             "tablespace" => option.value.as_deref().map_or(Ok(()), check_tablespace)?,
             _ => return Err(option.unknown()),
         }

@@ -414,6 +414,8 @@ pub enum AlterOperation {
     ForceRowSecurity(bool),
     SetViewOptions(Vec<ViewOption>),
     Partition(PartitionAction),
+    /// A new distribution; `None` for DISTRIBUTE BY DEFAULT. A hash without columns is that of the rows' key.
+    Distribute(Option<DistributeBy>),
     /// SET UNLOGGED or SET LOGGED.
     SetUnlogged(bool),
     /// `SET (…)` of storage parameters, or `RESET (…)` for the ones without a value.

@@ -44,8 +44,8 @@ pub struct Target {
 #[derive(Debug)]
 pub struct Twins {
     pub target: Arc<Target>,
-    pub column: usize,
-    pub value: Expr,
+    /// The position and the new value of the column that changes its type; `None` if the rows only move.
+    pub conversion: Option<(usize, Expr)>,
     pub semantics: Semantics,
 }
 

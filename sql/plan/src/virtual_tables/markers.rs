@@ -28,8 +28,11 @@ impl Marker {
     /// The marker of a table or of one of its indexes; `None` for the default.
     pub fn of(table: &Table, part: Part) -> Option<Marker> {
         match (part, &table.distribution) {
+            (Part::Whole, _) if table.home.is_some() => None,
             (Part::Whole, Distribution::Duplicate) => Some(Marker::Duplicate),
-            (Part::Whole, Distribution::Hash(columns)) if *columns != table.declared_key() => {
+            (Part::Whole, Distribution::Hash(columns))
+                if (table.is_pinned && table.view.is_none()) || *columns != table.declared_key() =>
+            {
                 Some(Marker::Hash(columns.clone()))
             }
             (Part::Index(id), _) => table

@@ -62,7 +62,8 @@ impl Editor<'_> {
             (Marker::Default, Part::Whole, _) if !awaits_key => {}
             (Marker::Default, Part::Index(id), _) if table.indexes.iter().any(|index| index.id == id) => {}
             (Marker::Duplicate, Part::Whole, _) if table.has_storage() && table.primary_key.is_none() => {
-                let mut new = Table { distribution: Distribution::Duplicate, ..Table::clone(&table) };
+                let mut new = Table::clone(&table);
+                self.pin(&mut new, Distribution::Duplicate);
                 match &table.view {
                     None => self.rewrite(new, &[]).await?,
                     Some(view) if view.is_populated => return Ok(text),
@@ -97,7 +98,7 @@ impl Editor<'_> {
             }
             admit_key("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
             self.extend_row_key(table, &columns).await?;
-            table.distribution = Distribution::Hash(columns);
+            self.pin(table, Distribution::Hash(columns));
         }
         match rest {
             Some(rest) => table.comments.insert(Part::Whole, rest.to_owned()),

@@ -78,8 +78,15 @@ impl Editor<'_> {
         self.edit(new.id, |table| {
             // It means the same under both types.
             table.columns[column].default.clone_from(&new.columns[column].default);
-            table.successor =
-                Some(Successor { storage_id: new.storage_id, column, ty, using, indexes: new.indexes, semantics })
+            table.successor = Some(Successor {
+                storage_id: new.storage_id,
+                column,
+                ty,
+                using,
+                indexes: new.indexes,
+                semantics,
+                placement: None,
+            })
         })?;
         self.begin_build(new.id, new.storage_id).await
     }

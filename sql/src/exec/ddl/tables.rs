@@ -36,6 +36,8 @@ impl Editor<'_> {
         (self.created, self.alone) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
+        table.home = parent.as_ref().map_or_else(|| self.default_home(&table), |parent| parent.home);
+        table.is_pinned = parent.as_ref().is_some_and(|parent| parent.is_pinned);
         table.is_unlogged = create.is_unlogged && self.has_descriptors();
         if self.has_descriptors() && create.partition_by.is_none() {
             storage_options::change_options(&mut table.options, &create.options);
@@ -68,11 +70,12 @@ impl Editor<'_> {
         }
         self.add_constraints(id, &create.constraints).await?;
         let mut table = self.table(id);
-        table.distribution = match &create.distribute_by {
+        let mut home = None;
+        let distribution = match &create.distribute_by {
             // A new partition has the columns of its parent in the same positions.
             None => match parent.filter(|parent| parent.distribution != Distribution::RowId) {
                 Some(parent) if parent.hash_columns().iter().all(|it| table.key_columns().contains(it)) => {
-                    parent.distribution
+                    return self.save(Table { distribution: parent.distribution, ..table });
                 }
                 _ => return Ok(()),
             },
@@ -83,9 +86,13 @@ impl Editor<'_> {
             Some(DistributeBy::Duplicate) => Distribution::Duplicate,
             Some(DistributeBy::Hash(columns)) => Distribution::Hash(table.distribution_columns(columns)?),
             Some(DistributeBy::Reference(name)) => {
-                Distribution::Hash(self.follow_parent(&mut table, name.as_deref()).await?)
+                let columns;
+                (columns, home) = self.follow_parent(&mut table, name.as_deref()).await?;
+                Distribution::Hash(columns)
             }
         };
+        self.pin(&mut table, distribution);
+        table.home = home;
         self.save(table)
     }
 
@@ -132,8 +139,12 @@ impl Editor<'_> {
     }
 
     /// DISTRIBUTE BY REFERENCE: the columns whose hash is the parent's. They become part of the rows' key; a primary key that lacks them is a global
-    /// index from then on.
-    async fn follow_parent(&mut self, table: &mut Table, name: Option<&str>) -> Result<Vec<usize>, Error> {
+    /// index from then on. Also returns the parent's home.
+    async fn follow_parent(
+        &mut self,
+        table: &mut Table,
+        name: Option<&str>,
+    ) -> Result<(Vec<usize>, Option<u16>), Error> {
         let refusal = |needs: &str| {
             Error::new(SqlState::INVALID_TABLE_DEFINITION, format!("DISTRIBUTE BY REFERENCE needs {needs}"))
         };
@@ -161,7 +172,7 @@ impl Editor<'_> {
         if table.primary_key.is_none() {
             return Err(refusal("a primary key"));
         }
-        self.extend_row_key(table, &hash).await.map(|()| hash)
+        self.extend_row_key(table, &hash).await.map(|()| (hash, parent.home))
     }
 
     /// Adds the hashed columns that the primary key lacks to the rows' key.
@@ -211,6 +222,7 @@ impl Editor<'_> {
                 operations,
                 [AlterOperation::AlterType(_)
                     | AlterOperation::AddConstraint(_)
+                    | AlterOperation::Distribute(_)
                     | AlterOperation::ValidateConstraint(_)]
             );
         let retypes = operations.iter().any(|operation| matches!(operation, AlterOperation::AlterType(_)));
@@ -224,7 +236,9 @@ impl Editor<'_> {
                 | ColumnChange::DropIdentity { .. }
                 | ColumnChange::DropExpression { .. },
             ) if retypes => 0,
-            AlterOperation::AlterConstraint(..) | AlterOperation::ValidateConstraint(_) => 2,
+            AlterOperation::AlterConstraint(..)
+            | AlterOperation::ValidateConstraint(_)
+            | AlterOperation::Distribute(_) => 2,
             _ => 1,
         };
         for pass in 0..3 {
@@ -296,6 +310,7 @@ impl Editor<'_> {
                 }
                 AlterOperation::SetViewOptions(options) => self.set_view_options(id, options)?,
                 AlterOperation::SetOptions(options) => self.set_options(id, options)?,
+                AlterOperation::Distribute(by) => Box::pin(self.distribute(id, by.as_ref())).await?,
                 AlterOperation::SetUnlogged(value) => self.set_unlogged(id, *value)?,
                 AlterOperation::SetColumnOptions(name, options) => self.set_column_options(id, name, options)?,
                 AlterOperation::ClusterOn(name) => {

@@ -145,11 +145,13 @@ impl Editor<'_> {
             }
         };
         match &create.distribute_by {
+            None if create.is_materialized => table.home = self.default_home(&table),
             None => {}
-            Some(DistributeBy::Duplicate) => table.distribution = Distribution::Duplicate,
+            Some(DistributeBy::Duplicate) => self.pin(&mut table, Distribution::Duplicate),
             // Only key columns can be hashed, and this statement has no other way to declare a key.
             Some(DistributeBy::Hash(columns)) => {
-                table.set_primary_key(self.made_up_name(&table, &[], "pkey"), columns)?
+                table.set_primary_key(self.made_up_name(&table, &[], "pkey"), columns)?;
+                table.is_pinned = self.default_home(&table).is_some();
             }
             Some(DistributeBy::Reference(_)) => {
                 return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a materialized view", ""));

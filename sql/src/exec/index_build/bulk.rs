@@ -39,7 +39,7 @@ pub(crate) struct BulkLoad {
 }
 
 impl Build {
-    /// Begins a pass of at most `runs_max` sorted runs. `None` for a column type change, and if storage cannot load
+    /// Begins a pass of at most `runs_max` sorted runs. `None` for a shadow table, and if storage cannot load
     /// this table's entries in bulk at present.
     pub(crate) async fn bulk_load(
         &self,

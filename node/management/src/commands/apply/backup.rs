@@ -27,6 +27,7 @@ impl Model {
             isolation,
             has_postgresql_locks,
             has_ordered_sequences,
+            has_auto_placement,
             ..
         } = change
         {
@@ -45,6 +46,7 @@ impl Model {
             self.database_mut(number).options.locale = locale.clone();
             self.database_mut(number).options.has_postgresql_locks = *has_postgresql_locks;
             self.database_mut(number).options.has_ordered_sequences = *has_ordered_sequences;
+            self.database_mut(number).options.has_auto_placement = *has_auto_placement;
         }
         let (run, number) = (self.sequence + 1, self.existing(name)?.number);
         // A database may have been renamed since the folder was chosen.

@@ -45,22 +45,25 @@ impl Model {
                 is_template,
                 allows_connections,
                 has_ordered_sequences,
+                has_auto_placement,
                 by,
             } => {
-                self.admit_sequences_option(*has_ordered_sequences)?;
+                self.admit_options(*has_ordered_sequences, *has_auto_placement)?;
                 let name = self.visible(*database)?.name.clone();
                 let options = &mut self.database_mut(*database).options;
                 options.connection_limit = connection_limit.map_or(options.connection_limit, |n| n.try_into().ok());
                 options.is_template = is_template.unwrap_or(options.is_template);
                 options.refuses_connections = allows_connections.map_or(options.refuses_connections, |allows| !allows);
                 options.has_ordered_sequences = has_ordered_sequences.unwrap_or(options.has_ordered_sequences);
+                options.has_auto_placement = has_auto_placement.unwrap_or(options.has_auto_placement);
                 Ok(self.changed(at, format!("options of database {name} changed by {by:?}")))
             }
         }
     }
 
-    fn admit_sequences_option(&self, option: Option<bool>) -> Result<(), Refused> {
-        option.map_or(Ok(()), |_| require("The option SEQUENCES", Feature::OrderedSequences.level(), self.level))
+    fn admit_options(&self, sequences: Option<bool>, placement: Option<bool>) -> Result<(), Refused> {
+        sequences.map_or(Ok(()), |_| require("The option SEQUENCES", Feature::OrderedSequences.level(), self.level))?;
+        placement.map_or(Ok(()), |_| require("The option PLACEMENT", Feature::HomePlacement.level(), self.level))
     }
 
     /// A database that sessions can see.
@@ -82,7 +85,7 @@ impl Model {
         let Definition { name, owner, template, mut options, .. } = definition.clone();
         options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
         options.has_ordered_sequences = self.level >= Feature::OrderedSequences.level();
-        self.admit_sequences_option(definition.has_ordered_sequences)?;
+        self.admit_options(definition.has_ordered_sequences, definition.has_auto_placement)?;
         let (mut replica_sets, mut isolation, mut lineage) = (None, definition.isolation, 0);
         if let Some(template) = template {
             let template = self.visible(template)?;
@@ -93,10 +96,12 @@ impl Model {
             (replica_sets, isolation) = (template.sets.len().try_into().ok(), template.isolation);
             options.has_postgresql_locks = template.options.has_postgresql_locks;
             options.has_ordered_sequences = template.options.has_ordered_sequences;
+            options.has_auto_placement = template.options.has_auto_placement;
             // As after a restore: new hidden row ids must differ from the copied ones.
             lineage = template.backups.lineage.wrapping_add(1);
         }
         options.has_ordered_sequences = definition.has_ordered_sequences.unwrap_or(options.has_ordered_sequences);
+        options.has_auto_placement = definition.has_auto_placement.unwrap_or(options.has_auto_placement);
         let number = self.next.database;
         self.create_database(&name, replica_sets, at)?;
         let database = self.database_mut(number);

@@ -220,6 +220,8 @@ impl Model {
 }
 
 /// Gives each of `sets` equally many slots (±1), and takes as few as possible from where they are.
+///
+/// A set keeps its lowest slots. Slot 0, the home of whole tables, therefore moves only if its set leaves.
 fn deal(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
     let mut held: BTreeMap<SetId, usize> = sets.iter().map(|set| (*set, 0)).collect();
     slots.iter().for_each(|set| held.get_mut(set).into_iter().for_each(|count| *count += 1));

@@ -31,6 +31,7 @@ impl Model {
                 isolation: *isolation,
                 has_postgresql_locks: options.has_postgresql_locks,
                 has_ordered_sequences: options.has_ordered_sequences,
+                has_auto_placement: options.has_auto_placement,
             };
             let number = next.next.database;
             next.change_backups(name, &create, at)?;

@@ -9,11 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::positional::take;
-use super::{DESCRIPTOR, Description};
+use super::{DESCRIPTOR, Description, PLACED_DESCRIPTOR};
 use crate::catalog::{
     Acl, Check, Column, Comments, Distribution, Extension, ForeignKey, Granted, Index, IndexKey, LabelEntry, Labels,
-    Part, PrimaryKey, Reference, Routine, Schema, SchemaName, Sequence, Steps, Successor, Table, TypeDefinition,
-    TypeKind,
+    NewPlacement, Part, PrimaryKey, Reference, Routine, Schema, SchemaName, Sequence, Steps, Successor, Table,
+    TypeDefinition, TypeKind,
 };
 use crate::error::Error;
 use crate::parse::ddl::Indexed;
@@ -28,7 +28,11 @@ pub(super) fn encode_schema(schema: &Schema) -> Vec<u8> {
 
 pub(super) fn encode_table(table: &Table) -> Vec<u8> {
     let body = Body::Table(Box::new(table_message(table)));
-    encode(table.id, Some(&table.schema), &table.name, &table.acl, &table.comments, body)
+    let mut row = encode(table.id, Some(&table.schema), &table.name, &table.acl, &table.comments, body);
+    if table.needs_home_placement() {
+        row[0] = PLACED_DESCRIPTOR;
+    }
+    row
 }
 
 pub(super) fn encode_sequence(sequence: &Sequence) -> Vec<u8> {
@@ -258,6 +262,8 @@ fn table_message(table: &Table) -> messages::Table {
         key_columns: narrow_all(table.key_columns()),
         hash_columns: narrow_all(table.hash_columns()),
         is_duplicated: table.distribution == Distribution::Duplicate,
+        home: table.home.map(u32::from),
+        is_pinned: table.is_pinned,
         indexes: table.indexes.iter().map(index_message).collect(),
         checks: table.checks.iter().map(check_message).collect(),
         foreign_keys: table.foreign_keys.iter().map(foreign_key_message).collect(),
@@ -306,11 +312,9 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         columns,
         layout,
         primary_key: stored.key_name.map(|name| PrimaryKey { name, columns: widen_all(&stored.key_columns) }),
-        distribution: match &stored.hash_columns[..] {
-            _ if stored.is_duplicated => Distribution::Duplicate,
-            [] => Distribution::RowId,
-            columns => Distribution::Hash(widen_all(columns)),
-        },
+        distribution: read_distribution(&stored.hash_columns, stored.is_duplicated),
+        home: read_home(stored.home)?,
+        is_pinned: stored.is_pinned,
         indexes: read_all(stored.indexes, read_index)?,
         checks: read_all(stored.checks, read_check)?,
         foreign_keys: read_all(stored.foreign_keys, read_foreign_key)?,
@@ -329,6 +333,32 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         parent: stored.parent.map(partitions::read_parent),
         ..Table::new(0, "")
     })
+}
+
+fn read_distribution(hash_columns: &[u32], is_duplicated: bool) -> Distribution {
+    match hash_columns {
+        _ if is_duplicated => Distribution::Duplicate,
+        [] => Distribution::RowId,
+        columns => Distribution::Hash(widen_all(columns)),
+    }
+}
+
+fn read_home(slot: Option<u32>) -> Result<Option<u16>, Error> {
+    slot.map(u16::try_from).transpose().map_err(|_| damaged("the home is no slot"))
+}
+
+fn placement_message(NewPlacement { distribution, home, is_pinned }: &NewPlacement) -> messages::Placement {
+    messages::Placement {
+        hash_columns: if let Distribution::Hash(columns) = distribution { narrow_all(columns) } else { Vec::new() },
+        is_duplicated: *distribution == Distribution::Duplicate,
+        home: home.map(u32::from),
+        is_pinned: *is_pinned,
+    }
+}
+
+fn read_placement(stored: messages::Placement) -> Result<NewPlacement, Error> {
+    let distribution = read_distribution(&stored.hash_columns, stored.is_duplicated);
+    Ok(NewPlacement { distribution, home: read_home(stored.home)?, is_pinned: stored.is_pinned })
 }
 
 fn index_message(index: &Index) -> messages::Index {
@@ -456,6 +486,7 @@ fn successor_message(successor: &Successor) -> messages::Successor {
         ty: pack(&successor.ty),
         using: successor.using.clone(),
         semantics: pack(&successor.semantics),
+        placement: successor.placement.as_ref().map(placement_message),
         indexes: successor.indexes.iter().map(index_message).collect(),
     }
 }
@@ -466,6 +497,7 @@ fn read_successor(stored: messages::Successor) -> Result<Successor, Error> {
         column: stored.column as usize,
         ty: unpack(&stored.ty)?,
         using: stored.using,
+        placement: stored.placement.map(read_placement).transpose()?,
         semantics: unpack(&stored.semantics)?,
         indexes: read_all(stored.indexes, read_index)?,
     })

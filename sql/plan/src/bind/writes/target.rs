@@ -63,14 +63,11 @@ impl<'a> Binder<'a> {
             let mut new = successor.table(&table);
             new.checks.retain(|check| check.valid);
             new.triggers.clear();
-            let value =
-                self.over(&table, Clause::Generation).stored_value(&successor.using, &new.columns[successor.column])?;
-            self.target(Arc::new(new)).map(|target| Twins {
-                target,
-                column: successor.column,
-                value,
-                semantics: successor.semantics,
-            })
+            let conversion = successor.placement.is_none().then(|| {
+                self.over(&table, Clause::Generation).stored_value(&successor.using, &new.columns[successor.column])
+            });
+            let conversion = conversion.transpose()?.map(|value| (successor.column, value));
+            self.target(Arc::new(new)).map(|target| Twins { target, conversion, semantics: successor.semantics })
         });
         let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
         Ok(Arc::new(Target {

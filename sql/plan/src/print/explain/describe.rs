@@ -447,6 +447,7 @@ impl Describer<'_> {
         };
         let mut node = self.modify("Insert", table, plan.returning.as_ref(), input);
         let placement = match &table.distribution {
+            _ if table.home.is_some() => "home".to_owned(),
             Distribution::Hash(columns) => {
                 let names: Vec<&str> = columns.iter().map(|column| table.columns[*column].name.as_str()).collect();
                 format!("by hash of {}", names.join(", "))

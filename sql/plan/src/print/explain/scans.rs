@@ -257,6 +257,7 @@ fn index_placement(access: &Access, path: &IndexPath) -> String {
     // Any values show whether values decide the slot.
     let values: Vec<Value> = path.equal.iter().map(|values| values.as_ref().map(|_| 0).into()).collect();
     let place = match Placement::of_entries(table, index, &values) {
+        _ if table.home.is_some() => "home",
         Ok(Placement::Slot(_)) => "one slot for each key",
         Ok(Placement::Duplicate) => "any replica set",
         _ => "all replica sets",
@@ -267,6 +268,7 @@ fn index_placement(access: &Access, path: &IndexPath) -> String {
 /// Where the rows are, as far as it can be known without the parameters.
 fn placement(access: &Access, hashed: Option<Vec<&Expr>>) -> String {
     match (&access.table.distribution, hashed) {
+        _ if access.table.home.is_some() => "home".to_owned(),
         (Distribution::Duplicate, _) => "any replica set".to_owned(),
         (Distribution::Hash(_), Some(values)) => {
             let constants: Option<Vec<&Value>> =

@@ -52,6 +52,7 @@ fn a_database_is_of_no_use_until_its_restore_has_ended_well() {
         isolation: None,
         has_postgresql_locks: false,
         has_ordered_sequences: false,
+        has_auto_placement: false,
     };
     assert_eq!([change(&mut model, "demo", create()), change(&mut model, "copy", create())], [Err(6), Ok(true)]);
     let open = |model: &mut Model| {
@@ -141,6 +142,7 @@ fn status_names_the_backup_when_a_replica_set_is_lost_and_its_restore_avoids_the
         isolation: None,
         has_postgresql_locks: false,
         has_ordered_sequences: false,
+        has_auto_placement: false,
     };
     change(&mut model, "demo_restored", create).unwrap();
     assert!(!model.has_lost_set(model.database("demo_restored").unwrap()));

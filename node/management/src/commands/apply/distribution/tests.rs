@@ -83,6 +83,7 @@ fn slots_are_dealt_evenly_and_only_those_move_that_must() {
         }
         let mut moves = slots.iter().zip(&dealt).filter(|(from, to)| from != to);
         assert!(moves.all(|(from, to)| !held.contains(from) || !before.contains(to)));
+        assert!(dealt[0] == slots[0] || !held.contains(&slots[0]), "the home has moved");
         slots = dealt;
     }
 }

@@ -138,6 +138,10 @@ pub(super) struct Table {
     pub hash_columns: Vec<u32>,
     #[prost(bool, tag = "8")]
     pub is_duplicated: bool,
+    #[prost(uint32, optional, tag = "60")]
+    pub home: Option<u32>,
+    #[prost(bool, tag = "61")]
+    pub is_pinned: bool,
     #[prost(message, repeated, tag = "9")]
     pub indexes: Vec<Index>,
     #[prost(message, repeated, tag = "10")]
@@ -308,7 +312,20 @@ pub(super) struct Reference {
     pub referenced: Vec<u32>,
 }
 
-/// An online change of a column type.
+/// The placement that a table is moving to.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Placement {
+    #[prost(uint32, repeated, tag = "1")]
+    pub hash_columns: Vec<u32>,
+    #[prost(bool, tag = "2")]
+    pub is_duplicated: bool,
+    #[prost(uint32, optional, tag = "3")]
+    pub home: Option<u32>,
+    #[prost(bool, tag = "4")]
+    pub is_pinned: bool,
+}
+
+/// An online change of a column type or of the placement.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Successor {
     #[prost(uint32, tag = "1")]
@@ -323,6 +340,8 @@ pub(super) struct Successor {
     pub indexes: Vec<Index>,
     #[prost(bytes = "vec", tag = "6")]
     pub semantics: Vec<u8>,
+    #[prost(message, optional, tag = "60")]
+    pub placement: Option<Placement>,
 }
 
 /// The body of a sequence.

@@ -99,6 +99,7 @@ fn random_table(rng: &mut StdRng) -> Table {
         using,
         indexes: vec![index(rng)],
         semantics: semantics(rng),
+        placement: None,
     });
     new
 }
@@ -231,6 +232,22 @@ fn every_kind_of_object_survives_its_descriptor_and_unknown_fields() {
         assert_eq!(Description::decode(&row).as_ref(), Ok(&object));
         // Field 15, a varint.
         row.extend([15 << 3, 1]);
+        assert_eq!(Description::decode(&row), Ok(object));
+    }
+}
+
+#[test]
+fn a_table_with_a_home_or_on_the_move_has_a_row_kind_that_earlier_releases_refuse() {
+    let hashed = Table { is_pinned: true, ..table(1000, "t") };
+    let at_home = Table { home: Some(4095), ..table(1000, "t") };
+    let duplicated = Table { distribution: Distribution::Duplicate, ..hashed.clone() };
+    let moving =
+        |to: &Table| Table { successor: Some(Successor::moving_to(to.clone(), Default::default())), ..hashed.clone() };
+    assert_eq!(Description::Table(hashed.clone()).encode(4)[0], DESCRIPTOR);
+    for table in [moving(&at_home), moving(&hashed), moving(&duplicated), at_home] {
+        let object = Description::Table(table);
+        let row = object.encode(1);
+        assert_eq!((row[0], Description::feature_level_to_use(&row)), (10, 4));
         assert_eq!(Description::decode(&row), Ok(object));
     }
 }

@@ -1,0 +1,177 @@
+//! Tables that lie whole in one replica set, and changes of a table's distribution. `sql/testscripts/schema/placement`
+//! has the statements, and `sql/tests/integrity/races.rs` the moves that are killed.
+
+use std::cell::Cell;
+
+use futures::future::join_all;
+use quorate_proto::admin::DbDistributeReply;
+use quorate_tests::grid::{Grid, Options};
+use quorate_tests::sql::Gateways;
+
+use crate::distribution::{ALL_KINDS, contents};
+use crate::losses::last_resort;
+use crate::probes::get;
+
+/// A grid whose database has automatic placement, and [`ALL_KINDS`]. Only `parent` and `heap` are at home.
+async fn with_homes(options: Options) -> Grid {
+    let grid = Grid::start_with(options).await;
+    let mut session = grid.session(grid.size());
+    session.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    session.batch(ALL_KINDS).await.unwrap();
+    grid
+}
+
+/// The tables that the eviction of an instance would lose whole, each with its rows if they were counted.
+async fn lost_whole(grid: &Grid, instance: usize) -> Vec<(String, Option<u64>)> {
+    let said =
+        grid.admin().must(&format!("--json dbDistribute demo -evict localhost.instance{instance} -dryRun")).await;
+    let tables = serde_json::from_str::<DbDistributeReply>(&said).unwrap().loss.unwrap().tables;
+    assert!(tables.iter().any(|lost| lost.table == "child" && lost.home_slot.is_none()), "{tables:?}");
+    let whole = tables.into_iter().filter(|lost| lost.table != "child").inspect(|it| assert_eq!(it.home_slot, Some(0)));
+    whole.map(|lost| (lost.table, (!lost.at_least).then_some(lost.rows))).collect()
+}
+
+/// The output and the notices of a query that may give a partial result.
+async fn partially(grid: &mut Grid, gateway: usize, query: &str) -> [String; 2] {
+    let mut shell = tokio::process::Command::new(quorate_tests::instance::program("quorate"));
+    shell.args(["sql", "-qAt", &format!("postgres://127.0.0.1:{}/demo", grid.instance(gateway).sql_port)]);
+    let said = shell.args(["-c", "SET partial_results = on", "-c", query]).output().await.unwrap();
+    [said.stdout, said.stderr].map(|text| String::from_utf8_lossy(&text).trim().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
+    let mut grid = with_homes(options).await;
+    let (home, second, third) = (grid.leader(1).await, grid.leader(2).await, grid.leader(3).await);
+    let whole = |rows| vec![("heap".to_owned(), rows), ("parent".to_owned(), rows)];
+    assert_eq!(lost_whole(&grid, home).await, whole(Some(300)));
+    assert_eq!(lost_whole(&grid, second).await, []);
+
+    // Catalog checks, duplicated parents, unique checks and counters must all stay at the home.
+    for gateway in [home, second, third] {
+        let down = if gateway == second { third } else { second };
+        grid.session(gateway).batch("SELECT FROM parent WHERE id = 1").await.unwrap();
+        grid.kill(down);
+        let mut session = grid.session(gateway);
+        for level in ["SERIALIZABLE", "READ COMMITTED"] {
+            let block = format!(
+                "BEGIN ISOLATION LEVEL {level}; INSERT INTO parent (email, kind) VALUES ('{gateway} {level}', 1); \
+                 UPDATE heap SET n = -n WHERE n = 7; SELECT count(*) FROM parent JOIN kind ON kind = kind.id; COMMIT"
+            );
+            session.batch(&block).await.unwrap();
+        }
+        assert_eq!(partially(&mut grid, gateway, "SELECT count(*) FROM heap").await, ["300", ""]);
+        grid.restart(down);
+        grid.settled().await;
+    }
+
+    grid.kill(home);
+    let command = last_resort(&grid).await;
+    let notice = "NOTICE:  the result is partial: replica set 1 is down";
+    assert_eq!(partially(&mut grid, second, "SELECT n FROM heap").await, ["", notice]);
+    assert_eq!(lost_whole(&grid, home).await, whole(None));
+    let asked = grid.admin().run(&command.split(' ').collect::<Vec<_>>()).await;
+    let screen = format!("{}{}", asked.out, asked.err);
+    assert!(screen.lines().any(|line| line.split_whitespace().eq(["heap", "all"])), "{screen}");
+    grid.admin().must(&format!("{command} -yes")).await;
+    let mut session = grid.session(second);
+    session.batch("INSERT INTO parent (email) VALUES ('1@x')").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM parent").await.unwrap(), 1);
+    grid.verify().await;
+    grid.lose(home);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_moves_copies_and_restores_carry_a_home_and_the_option() {
+    let grid = with_homes(Options { managers: Some(1), k: 1, ..Options::default() }).await;
+    let (before, home) = (contents(&grid).await, grid.leader(1).await);
+    grid.admin().must(&format!("dbDistribute demo -remove localhost.instance{home} -apply")).await;
+    grid.admin().must(&format!("dbDistribute demo -add localhost.instance{home} -apply")).await;
+    assert_eq!(contents(&grid).await, before);
+    assert_eq!(lost_whole(&grid, home).await, []);
+
+    let backups = tempfile::tempdir().unwrap();
+    let location = backups.path().display();
+    grid.admin().must(&format!("dbBackup demo -to {location}")).await;
+    grid.session(1).batch("ALTER TABLE parent DISTRIBUTE BY HASH").await.unwrap();
+    grid.admin().must(&format!("dbBackup demo -to {location}")).await;
+    grid.admin().must(&format!("dbRestore demo -from {location} -as restored --replica-sets 2")).await;
+    grid.admin().must("dbOpen restored -wait").await;
+    let session_in = |database: &str| Gateways { database: database.to_owned(), ..grid.gateways() }.only(0);
+    let mut session = grid.session(1);
+    assert_eq!(session.refused("CREATE DATABASE copy PLACEMENT random").await, "22023");
+    for sql in ["copy TEMPLATE restored", "hashed TEMPLATE restored PLACEMENT hash", "plain"] {
+        session.batch(&format!("CREATE DATABASE {sql}")).await.unwrap();
+    }
+    assert_eq!(session_in("plain").value("SHOW quorate.placement").await.unwrap(), "hash");
+    for (database, option) in [("restored", "auto"), ("copy", "auto"), ("hashed", "hash")] {
+        let query = "SELECT concat_ws(' ', current_setting('quorate.placement'), (SELECT count(*) FROM heap), \
+            (SELECT id FROM parent WHERE email = '77@x'), string_agg(distribution, ' ' ORDER BY tablename)) \
+            FROM quorate_tables WHERE tablename IN ('heap', 'parent')";
+        assert_eq!(session_in(database).value(query).await.unwrap(), format!("{option} 300 77 HOME HASH (id)"));
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_move_beside_clients_that_never_retry() {
+    let grid = with_homes(Options::default()).await;
+    let mut admin = grid.session(1);
+    let more = "INSERT INTO parent (kind) SELECT 0 FROM generate_series(1, 400); \
+        ALTER TABLE parent ADD visits int DEFAULT 0; INSERT INTO heap SELECT 1 FROM generate_series(1, 400)";
+    admin.batch(more).await.unwrap();
+    let has_ended = Cell::new(false);
+    let client = async |gateway: usize| {
+        let (mut session, mut commits) = (grid.session(gateway), 0);
+        while !has_ended.get() {
+            let id = commits * 97 % 700 + 1;
+            let block = format!(
+                "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE parent SET visits = visits + 1, email = '{id}@y' \
+                 WHERE id = {id}; INSERT INTO heap VALUES (0); COMMIT"
+            );
+            session.batch(&block).await.unwrap();
+            commits += 1;
+        }
+        commits
+    };
+    let moves = async {
+        for clause in ["DISTRIBUTE BY HASH", "DUPLICATE", "DISTRIBUTE BY DEFAULT"] {
+            for table in ["parent", "heap"] {
+                admin.batch(&format!("ALTER TABLE {table} {clause}")).await.unwrap();
+            }
+        }
+        has_ended.set(true);
+    };
+    let (commits, ()) = tokio::join!(join_all([1, 2, 3].map(client)), moves);
+    let commits: i64 = commits.into_iter().sum();
+    assert_eq!(admin.number("SELECT sum(visits) FROM parent").await.unwrap(), commits);
+    assert_eq!(admin.number("SELECT count(*) FROM heap").await.unwrap(), 700 + commits);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_take_one_phase_at_home_and_two_after_a_table_has_spread() {
+    let mut grid = with_homes(Options { instances: 1, k: 1, ..Options::default() }).await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    grid.settled().await;
+    let commits = async || {
+        let metrics = get(&address, "/metrics").await.unwrap().1;
+        let total = |name| metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
+        ["quorate_one_phase_commits_total ", "quorate_two_phase_commits_total "].map(total)
+    };
+    let mut session = grid.session(1);
+    for (clause, phases) in [("DEFAULT", 0), ("HASH", 1)] {
+        session.batch(&format!("ALTER TABLE parent DISTRIBUTE BY {clause}")).await.unwrap();
+        let before = commits().await;
+        for _ in 0..20 {
+            session.batch("UPDATE parent SET kind = (kind + 1) % 5 WHERE id < 30").await.unwrap();
+        }
+        // Background work commits too, but rarely.
+        let after = commits().await;
+        assert!(after[phases] - before[phases] >= 20 && after[1 - phases] - before[1 - phases] < 10, "{after:?}");
+    }
+    grid.finish().await;
+}
