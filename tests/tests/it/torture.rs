@@ -65,6 +65,16 @@ fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() 
 
 #[test]
 #[ignore = "slow: make test-long runs it"]
+fn weaker_levels_hold_at_home_and_while_tables_move() {
+    for placement in ["auto", "moving"] {
+        let faults = "--time 20s --fault-time 2s --seed 1 --faults kill,partition,redistribute";
+        let said = run(&format!("--model read-committed --placement {placement} {faults}"), &[], &[0]);
+        assert!(said.starts_with("No anomaly found") && said.contains(": moved") == (placement == "moving"), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "slow: make test-long runs it"]
 fn weaker_levels_hold_while_rows_and_management_move() {
     for (model, faults) in
         [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]

@@ -224,6 +224,11 @@ impl Client {
         Ok(self.rows(sql).await?.concat())
     }
 
+    /// The values of all rows of a query outside any operation.
+    pub async fn texts(&mut self, sql: &str) -> Result<Vec<String>, Failure> {
+        Ok(answer(self.session.run(&[sql.to_owned()]), false).await?.concat().concat())
+    }
+
     /// The integer of an answer that must have exactly one.
     pub async fn number(&mut self, sql: impl Into<String>) -> Result<i64, Failure> {
         match self.numbers(sql).await?[..] {

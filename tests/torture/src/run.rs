@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 use clap::builder::PossibleValuesParser;
-use futures::future::{join_all, join3, select_all};
+use futures::future::{join_all, join4, select_all};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::signal::unix::{SignalKind, signal};
@@ -22,6 +22,7 @@ use crate::grid::operator::Operator;
 use crate::grid::{self, Grid};
 use crate::history::{Chronicle, Clock};
 use crate::nemesis::{Fault, Faults, Nemesis};
+use crate::placement::Placement;
 use crate::workload::{self, Kind, Stage};
 
 /// Between two looks at who leads.
@@ -59,6 +60,9 @@ pub struct Options {
     /// Ways to send statements; the clients are spread over them
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "simple,prepared,pipelined")]
     protocols: Vec<Protocol>,
+    /// Where the rows of the workloads' tables lie
+    #[arg(long, value_name = "MODE", default_value = "hash", conflicts_with_all = ["gateway", "old_quorate"])]
+    placement: Placement,
     /// A new or empty directory for histories, the report and instance data [default: torture-SEED, numbered if it
     /// exists]
     #[arg(long, value_name = "DIR")]
@@ -177,6 +181,7 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
             .await
             .with_context(|| format!("connect to gateway {}", number + 1))?;
     }
+    options.placement.prepare(&stage).await.context("set the database's placement")?;
     let (mut prepared, mut clients) = (Vec::new(), Vec::new());
     for kind in kinds {
         match (kind.prepare)(&stage).await {
@@ -223,9 +228,10 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
         raged
     };
     let watching = stage.over.run_until_cancelled(watch_leaders(operator, clock, &mut chronicle.leaders));
+    let moving = stage.over.run_until_cancelled(options.placement.keep_moving(&stage));
     let working = join_all(clients.into_iter().map(|clients| clients(clock)));
-    let (mut whole, worked, _) = tokio::select! {
-        results = join3(raging, working, watching) => results,
+    let (mut whole, worked, ..) = tokio::select! {
+        results = join4(raging, working, watching, moving) => results,
         error = keep_time(options.time, &nemesis) => return error,
     };
     if let (Ok(()), Some(grid)) = (&whole, &mut grid) {
