@@ -52,14 +52,15 @@ impl<'a> ReplicaSource<'a> {
         };
         let known = database.known();
         let is_duplicate = table.distribution == Distribution::Duplicate;
-        let has_rows =
-            |slots: &[u16]| table.home.map_or(is_duplicate || !slots.is_empty(), |home| slots.contains(&home));
+        // The home of an evicted set has no owner for a moment.
+        let home = table.home.filter(|home| known.sets.iter().any(|(_, slots)| slots.contains(home)));
+        let has_rows = |slots: &[u16]| home.map_or(is_duplicate || !slots.is_empty(), |home| slots.contains(&home));
         let owning = known.sets.iter().filter(|(_, slots)| has_rows(slots));
         let mut sets: Vec<_> = owning.map(|(set, slots)| (*set, is_local(*set), slots.len())).collect();
         sets.sort_by_key(|(_, is_local, _)| !is_local);
         sets.truncate(if is_duplicate { 1 } else { SETS_MAX });
         let slots: usize = sets.iter().map(|(_, _, slots)| slots).sum();
-        let weight = if is_duplicate || table.home.is_some() { 1.0 } else { f64::from(SLOTS) / slots.max(1) as f64 };
+        let weight = if is_duplicate || home.is_some() { 1.0 } else { f64::from(SLOTS) / slots.max(1) as f64 };
         let asks_leaders = last_writes.is_some() || !database.works_at_level_2();
         ReplicaSource {
             database,
