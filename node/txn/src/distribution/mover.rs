@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use tokio::time::Instant;
 
 use super::map::NOBODY;
 use super::rows::{pages, repeated, youngest};
@@ -26,6 +27,8 @@ use crate::protocol::{SetId, Succession, any_ended, heir};
 
 /// Between two looks whether what was prepared has ended.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// How often a change of the map is tried while writers are paused, if they took time to pause.
+const ATTEMPTS_IN_PAUSE: usize = 4;
 
 /// What the map is to become.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -228,10 +231,35 @@ impl Mover<'_> {
         self.overseer.phase(Phase::Switching);
         // The repair after a loss must not wait for clients.
         let is_planned = renewal == Renewal::Announced && stored.map.closed.is_empty();
+        let began = Instant::now();
         let _pause = if is_planned { Some(self.schema.pause_writers().await) } else { None };
-        // The writers may have taken seconds to end. A stream of DDL would fail every attempt with the older catalog.
-        let newer = if is_planned { self.newer_catalog(stored).await? } else { None };
-        let catalog = newer.as_ref().unwrap_or(&stored.catalog);
+        // DDL may have committed during a long wait, or waited for the same writers and be committing now. To begin
+        // the wait again each time would never get past a stream of DDL.
+        let has_waited = began.elapsed() >= LOOK_AGAIN;
+        let mut attempts_left = if has_waited { ATTEMPTS_IN_PAUSE } else { 1 };
+        let version = loop {
+            let newer = if has_waited { self.newer_catalog(stored).await? } else { None };
+            attempts_left -= 1;
+            match self.write_map(newer.as_ref().unwrap_or(&stored.catalog), stored.source, &sets, map, renewal).await {
+                Err(TxnError::Retry { .. }) if attempts_left > 0 => tokio::time::sleep(LOOK_AGAIN).await,
+                written => break written?,
+            }
+        };
+        if is_planned {
+            self.schema.announce(version).await;
+        }
+        Ok(())
+    }
+
+    /// Commits `catalog` with another map in `sets`, unless one of them has a newer catalog. Returns the new version.
+    async fn write_map(
+        &self,
+        catalog: &CatalogRows,
+        source: SetId,
+        sets: &BTreeSet<SetId>,
+        map: &Map,
+        renewal: Renewal,
+    ) -> Result<u64, TxnError> {
         let mut next = catalog.clone();
         self.schema.renew(&mut next, if self.breaks.announce { Renewal::Quiet } else { renewal })?;
         next.insert(self.schema.map_key(), map.encode());
@@ -243,13 +271,13 @@ impl Mover<'_> {
         changed.extend_from_slice(&markers);
         let mut txn = self.coordinator.begin(youngest());
         // One alone first: who holds a lock gives way to older transactions, instead of holding writers while it waits for them.
-        txn.lock_get(stored.source, &[self.schema.map_key()]).await?;
-        for set in &sets {
+        txn.lock_get(source, &[self.schema.map_key()]).await?;
+        for set in sets {
             txn.lock_get(*set, &changed).await?;
             txn.catch_up(*set).await?;
         }
         let version = self.schema.version(catalog)?;
-        for set in sets {
+        for &set in sets {
             let there = self.catalog(&mut txn, set).await?;
             if self.schema.version(&there)? > version {
                 return Err(TxnError::conflict());
@@ -264,10 +292,7 @@ impl Mover<'_> {
             }
         }
         txn.commit().await?;
-        if is_planned {
-            self.schema.announce(self.schema.version(&next)?).await;
-        }
-        Ok(())
+        self.schema.version(&next)
     }
 
     /// The catalog of the source, if DDL has changed it and the map is the same. It does not wait for uncommitted DDL.
