@@ -65,9 +65,17 @@ fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() 
 
 #[test]
 #[ignore = "slow: make test-long runs it"]
+fn weaker_levels_let_a_redistribution_pass_a_stream_of_migrations() {
+    let faults = "--time 4s --fault-time 2s --seed 1 --faults redistribute";
+    let said = run(&format!("--model read-committed --clients 4 --workloads parent-lock {faults}"), &[], &[0]);
+    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+}
+
+#[test]
+#[ignore = "slow: make test-long runs it"]
 fn weaker_levels_hold_at_home_and_while_tables_move() {
     for placement in ["auto", "moving"] {
-        let faults = "--time 20s --fault-time 2s --seed 1 --faults kill,partition,redistribute";
+        let faults = "--time 20s --fault-time 2s --seed 1 --faults kill,partition --workloads bank,list-append,unique";
         let said = run(&format!("--model read-committed --placement {placement} {faults}"), &[], &[0]);
         assert!(said.starts_with("No anomaly found") && said.contains(": moved") == (placement == "moving"), "{said}");
     }

@@ -79,7 +79,10 @@ impl Workload for Booking {
         }
         client.begin(false).await?;
         client.execute(sql).await?;
-        client.dawdle().await;
+        // The other writers of the room wait meanwhile. Frequent pauses would queue up, and keep DDL out for long.
+        if client.rng.random_ratio(1, 4) {
+            client.dawdle().await;
+        }
         Ok(())
     }
 
