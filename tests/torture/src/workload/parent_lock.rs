@@ -27,7 +27,8 @@ const MIGRATION_EVERY: i64 = 7 * ROUND;
 const MIGRATIONS: [&str; 12] = [
     "ALTER TABLE @_child ADD COLUMN IF NOT EXISTS note text DEFAULT 'new'",
     "CREATE OR REPLACE TRIGGER keep BEFORE UPDATE ON @ FOR EACH ROW EXECUTE FUNCTION @_keep()",
-    "ALTER TABLE @_child DROP CONSTRAINT IF EXISTS of_kind, ADD CONSTRAINT of_kind FOREIGN KEY (kind) REFERENCES @_kind",
+    "ALTER TABLE @_child DROP CONSTRAINT IF EXISTS of_kind, \
+     ADD CONSTRAINT of_kind FOREIGN KEY (kind) REFERENCES @_kind",
     "ALTER TABLE @ SET (fillfactor = 80)",
     "CREATE INDEX IF NOT EXISTS @_visits ON @ (visits)",
     "COMMENT ON TABLE @_child IS 'children'",
