@@ -20,6 +20,7 @@ mod inheritance;
 mod locks;
 mod names;
 mod partitions;
+mod placement;
 mod policies;
 mod privileges;
 mod rewrite;
@@ -98,7 +99,10 @@ pub(crate) async fn run(
         }
         Change::Reindex(name) => editor.reindex(name).await?,
         Change::Hint { feature, table } => {
-            table.iter().try_for_each(|table| editor.find_stored_table(table).map(drop))?;
+            if let Some(name) = table {
+                let table = editor.table(editor.find_stored_table(name)?);
+                super::locking::await_maintenance_gate(&table, editor.transaction).await?;
+            }
             editor.ignore(feature);
         }
         Change::Analyze(names) => editor.analyze(&names.tables).await?,
@@ -159,9 +163,9 @@ impl Editor<'_> {
     }
 
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
-        if self.context.catalog.table_by_id(table.id).is_some_and(|old| old.successor.is_some()) {
+        if let Some(change) = self.context.catalog.table_by_id(table.id).and_then(|old| old.successor.as_ref()) {
             let message =
-                format!("table \"{}\" cannot be altered while a column type change is in progress", table.name);
+                format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)
                 .with_hint("Retry when the change no longer appears in pg_stat_progress_create_index."));
         }
@@ -189,7 +193,8 @@ impl Editor<'_> {
         self.save(table)
     }
 
-    fn save_sequence(&mut self, sequence: Sequence) {
+    fn save_sequence(&mut self, mut sequence: Sequence) {
+        self.place_counter(&mut sequence);
         self.store(Description::Sequence(sequence));
     }
 

@@ -31,6 +31,8 @@ const NAMES: u8 = 8;
 const INITIAL_SCHEMA_DROPPED: u8 = 9;
 /// As [`ACL`], followed by what serde skips there.
 const EXTENDED_ACL: u8 = 12;
+/// As [`DESCRIPTOR`], for a table whose placement depends on fields that earlier binaries would ignore.
+const PLACED_DESCRIPTOR: u8 = 10;
 
 /// What one row of the catalog describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +100,7 @@ impl Table {
             (keys().any(|ty| ty.element().is_some()), "an array in a key or index"),
             (self.columns.iter().any(|column| column.collation.is_some()), "an ICU collation"),
             (self.view.is_some(), "a view"),
+            (self.needs_home_placement(), "this placement"),
             (self.partitioning.is_some() || self.parent.is_some(), "a partitioned table"),
             (!self.triggers.is_empty() || !self.disabled_foreign_keys.is_empty(), "a trigger"),
             (!self.policies.is_empty() || self.row_security || self.forces_row_security, "row-level security"),
@@ -171,6 +174,7 @@ impl Description {
         match row.first() {
             Some(&TABLE) => 1,
             Some(&EXTENDED_ACL) => Feature::GrantOptions.level(),
+            Some(&PLACED_DESCRIPTOR) => Feature::HomePlacement.level(),
             Some(&ACL) if Description::decode(row).is_ok_and(|acl| acl.feature_of_level_3().is_some()) => 3,
             Some(&(CONSTRAINED_TABLE | SEQUENCE | STATISTICS | ACL)) => 2,
             _ => 3,
@@ -237,7 +241,7 @@ impl Description {
             STATISTICS => Description::Statistics(take(&mut bytes)?),
             ACL => Description::Acl(take(&mut bytes)?),
             EXTENDED_ACL => Description::Acl(take::<DatabaseAcl>(&mut bytes)?.extended(take(&mut bytes)?)),
-            DESCRIPTOR => descriptor::decode(bytes)?,
+            DESCRIPTOR | PLACED_DESCRIPTOR => descriptor::decode(bytes)?,
             NAMES => Description::Names(take(&mut bytes)?),
             INITIAL_SCHEMA_DROPPED if bytes.is_empty() => Description::InitialSchemaDropped,
             _ => return Err(Error::corrupted("a catalog row has an unknown format")),
