@@ -76,7 +76,8 @@ pub(crate) async fn read(client: &Client) -> Result<Vec<Table>, Error> {
     if tables.values().any(|table| table.is_partitioned) {
         for row in client.query("SELECT inhrelid, inhparent FROM pg_inherits", &[]).await? {
             let (partition, parent): (u32, u32) = (row.try_get(0)?, row.try_get(1)?);
-            above.extend(tables.get(&parent).map(|table| (partition, (parent, table.name.clone()))));
+            let partitioned = tables.get(&parent).filter(|table| table.is_partitioned);
+            above.extend(partitioned.map(|table| (partition, (parent, table.name.clone()))));
         }
     }
     for table in tables.values_mut() {

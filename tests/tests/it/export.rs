@@ -88,5 +88,17 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
     std::fs::write(folder.join("counted.csv"), format!("id,n\n{},0\n\n", last + 1)).unwrap();
     grid.admin().must(&format!("dbImport demo -from {}", folder.join("counted.csv").display())).await;
     other.batch("INSERT INTO counted DEFAULT VALUES").await.unwrap();
+
+    // The file of a parent table does not repeat the rows of its children.
+    let family = "CREATE TABLE base (n int); CREATE TABLE derived () INHERITS (base);
+        INSERT INTO base VALUES (1); INSERT INTO derived VALUES (10)";
+    session.batch(family).await.unwrap();
+    for format in ["csv", "parquet"] {
+        let directory = folder.join(format!("family-{format}")).display().to_string();
+        grid.admin().must(&format!("dbExport demo -to {directory} -format {format} -table base -table derived")).await;
+        session.batch("DELETE FROM base").await.unwrap();
+        grid.admin().must(&format!("dbImport demo -from {directory}")).await;
+        assert_eq!(session.number("SELECT sum(n) FROM base").await.unwrap(), 11, "{format}");
+    }
     grid.finish().await;
 }

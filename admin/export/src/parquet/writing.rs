@@ -159,7 +159,8 @@ pub(crate) async fn write(client: &Client, table: &Table, file: File) -> Result<
     let (mut fields, mut selected) = (Vec::new(), Vec::new());
     for column in &table.columns {
         // Parquet's time of day ends before 24:00, which other tools would read as 00:00.
-        let midnight = format!("SELECT 1 FROM {} WHERE {} = '24:00' LIMIT 1", table.sql_name, quoted(&column.name));
+        let midnight =
+            format!("SELECT 1 FROM ONLY {} WHERE {} = '24:00' LIMIT 1", table.sql_name, quoted(&column.name));
         let (field, as_text) = if column.type_oid == Type::TIME.oid() && !client.query(&midnight, &[]).await?.is_empty()
         {
             field(&Column { type_oid: Type::TEXT.oid(), ..column.clone() })?
@@ -172,7 +173,7 @@ pub(crate) async fn write(client: &Client, table: &Table, file: File) -> Result<
     let schema = Field::group_type_builder("schema").with_fields(fields.clone()).build()?;
     let properties = WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default())).build();
     let mut writer = SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties))?;
-    let query = format!("SELECT {} FROM {}", selected.join(", "), table.sql_name);
+    let query = format!("SELECT {} FROM ONLY {}", selected.join(", "), table.sql_name);
     let mut rows = pin!(client.query_raw(&query, [0; 0]).await?);
     let (mut columns, mut bytes, mut count) = (Vec::from_iter(fields.iter().map(|_| Gathered::default())), 0, 0);
     while let Some(row) = rows.try_next().await? {
