@@ -9,6 +9,7 @@ use crate::session::{Session, literal};
 
 const ISOLATION: &str = "default_transaction_isolation";
 const READ_ONLY: &str = "default_transaction_read_only";
+const REPORTED_VERSION: &str = "quorate.postgres_version";
 const TIME_ZONE: &str = "TimeZone";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,6 +117,7 @@ impl Setting {
 
 fn effect(name: &str) -> Option<Effect> {
     match name {
+        REPORTED_VERSION => Some(Effect::Statements),
         // A session cannot see the server's own value of these.
         "role" | "client_encoding" => Some(Effect::Statements),
         _ if name.contains('.') => Some(Effect::Values),
@@ -188,6 +190,13 @@ impl Settings {
         Ok(settings)
     }
 
+    /// The source's applications may refuse a server that reports an older version than theirs.
+    pub(crate) fn keep_version_at_least(&mut self, major_version: u32) {
+        if major_version > 15 && self.carried.iter().all(|setting| setting.name != REPORTED_VERSION) {
+            self.carried.push(Setting { name: REPORTED_VERSION.into(), value: "18".into(), ..Setting::default() });
+        }
+    }
+
     fn add(&mut self, setting: Setting) {
         let (label, value, is_shared) = (setting.label(), &setting.value, setting.role.is_none());
         let is_default = is_default(&setting.name, value);
@@ -209,6 +218,15 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_source_above_15_changes_the_reported_version() {
+        for (major_version, expected) in [(13, vec![]), (15, vec![]), (16, vec!["'18'"]), (18, vec!["'18'"])] {
+            let mut settings = Settings::default();
+            settings.keep_version_at_least(major_version);
+            assert_eq!(Vec::from_iter(settings.carried.iter().map(Setting::argument)), expected);
+        }
+    }
 
     #[test]
     fn a_search_path_keeps_its_names() {

@@ -128,7 +128,8 @@ impl Source {
         if major_version < OLDEST_VERSION {
             return Err(Error::Invalid(format!("the source must run PostgreSQL {OLDEST_VERSION} or later")));
         }
-        let settings = Settings::read(&mut session).await?;
+        let mut settings = Settings::read(&mut session).await?;
+        settings.keep_version_at_least(major_version);
         session.apply_settings().await?;
         session.query(STABLE_ORDER).await?;
 
