@@ -303,10 +303,10 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let failed = |error: ParserError| Error::syntax(error.to_string());
     let dialect = QuorateDialect::new(text.len());
     let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
-    json_members::rewrite(&mut tokens);
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     dialect::unreserve_names(&mut tokens);
     dialect::repair_operators(&mut tokens);
+    json_members::rewrite(&mut tokens);
     depth::refuse_deep_trees(&tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let expression = parser.parse_expr().map_err(failed)?;
