@@ -8,13 +8,22 @@ use crate::catalog::temporary::{SCHEMA_ID, moved_across};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
-    Change, CommentTarget, CreateTable, Filling, RoutineStatement, TriggerAction, TypeStatement, is_temporary_schema,
+    AlterOperation, Change, CommentTarget, CreateTable, Filling, RoutineStatement, TriggerAction, TypeStatement,
+    is_temporary_schema,
 };
 use crate::parse::privileges::Privileges;
 use crate::parse::{Ddl, TableName, stored, type_references};
 use crate::storage::Transaction;
 use crate::temporary::DdlScope;
 use crate::virtual_tables::resolve;
+
+/// Whether a change only affects speed, so that it can wait for a pause in the writes.
+fn is_background_work(change: &Change) -> bool {
+    match change {
+        Change::AlterTable { operations, .. } => matches!(operations[..], [AlterOperation::Distribute(_)]),
+        other => matches!(other, Change::CreateIndex { .. }),
+    }
+}
 
 /// Runs a statement as [`ddl::run`] does, and also gives its tag.
 pub(crate) async fn run(
@@ -40,7 +49,7 @@ pub(crate) async fn run(
         Change::Truncate { .. } => Some(Box::pin(Truncation::begin(&statement.change, run, transaction)).await?),
         _ => None,
     };
-    if alone && (statement.concurrently || matches!(statement.change, Change::CreateIndex { .. })) {
+    if alone && (statement.concurrently || is_background_work(&statement.change)) {
         transaction.yield_to_writers();
     }
     store.set_scope(scope);

@@ -220,6 +220,16 @@ async fn online_changes_wait_for_a_writer_without_stalling_others() {
     };
     after_wait(&grid, &mut admin, "CREATE INDEX ON c (p)", writes).await.unwrap();
 
+    must(&mut other, "CREATE TABLE big (id int PRIMARY KEY); CREATE TABLE heir () INHERITS (big)").await;
+    must(&mut other, "INSERT INTO big SELECT generate_series(1, 600)").await;
+    must(&mut writer, "BEGIN; INSERT INTO big VALUES (601)").await;
+    let writes = async {
+        must(&mut other, "INSERT INTO big VALUES (602)").await;
+        must(&mut writer, "COMMIT").await;
+    };
+    after_wait(&grid, &mut admin, "ALTER TABLE big DUPLICATE", writes).await.unwrap();
+    assert_eq!(other.number("SELECT count(*) FROM big").await.unwrap(), 602);
+
     let (mut moving, mut rows) = (Box::pin(grid.admin().must("dbDistribute demo -add localhost.instance3 -apply")), 2);
     // Some block is open at every moment.
     let mut sessions = [writer, other];

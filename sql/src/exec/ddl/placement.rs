@@ -49,7 +49,8 @@ impl Editor<'_> {
             Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin(&mut new, by_key(&old)),
             Some(DistributeBy::Hash(names)) => self.pin(&mut new, Distribution::Hash(old.distribution_columns(names)?)),
             Some(DistributeBy::Reference(_)) => {
-                let hint = "Use DISTRIBUTE BY HASH with the columns of the foreign key, if the primary key has them.";
+                let hint =
+                    "Use DISTRIBUTE BY HASH with the columns of the foreign key, if the key of the rows has them.";
                 return Err(Error::unsupported("ALTER TABLE with DISTRIBUTE BY REFERENCE", hint));
             }
         }

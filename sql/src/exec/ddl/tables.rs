@@ -232,7 +232,7 @@ impl Editor<'_> {
         operations.iter().try_for_each(|operation| self.admit_in_tree(&table, operation, only))?;
         operations.iter().try_for_each(|operation| self.admit_for_children(&table, operation, only))?;
         self.alone &= !table.is_partitioned()
-            && !table.has_children()
+            && (!table.has_children() || matches!(operations, [AlterOperation::Distribute(_)]))
             && matches!(
                 operations,
                 [AlterOperation::AlterType(_)
