@@ -75,7 +75,7 @@ pub struct AggregateDefinition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupportingFunction {
     pub oid: u32,
-    /// Its name, if it is built in.
+    /// The name of a built-in function.
     pub built_in: Option<String>,
 }
 
@@ -166,7 +166,7 @@ impl Routine {
         self.inputs().map(|parameter| parameter.ty.oid()).collect()
     }
 
-    /// Its definition, if it is an aggregate.
+    /// Present for an aggregate.
     pub fn aggregate(&self) -> Option<&AggregateDefinition> {
         if let Some(Composition::Aggregate(definition)) = &self.composition { Some(definition) } else { None }
     }

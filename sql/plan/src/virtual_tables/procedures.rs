@@ -175,7 +175,9 @@ system_table! {
             None => schema_of_member(sources, entry.built_in().and_then(Procedure::extension)),
         });
         "proowner" "oid" = Value::Oid(sources.owner(entry.routine().map(|it| &it.acl)).0);
-        "prolang" "oid" = Value::Oid(entry.routine().filter(|it| it.composition.is_none()).map_or(oids::INTERNAL, |it| it.language.oid()));
+        "prolang" "oid" = Value::Oid(
+            entry.routine().filter(|it| it.composition.is_none()).map_or(oids::INTERNAL, |it| it.language.oid()),
+        );
         "procost" "float4" = entry.routine().map_or(1.0, |it| it.cost.0);
         "prorows" "float4" = entry.routine().map_or(0.0, |it| it.rows.0);
         "provariadic" "oid" = Value::Oid(match entry.routine() {

@@ -96,7 +96,7 @@ impl Selection {
                 self.add_stored(
                     catalog,
                     key,
-                    catalog.owners_of_constraints(pattern).into_iter().chain(of_not_null.map(|table| table.id)),
+                    catalog.owners_of_constraints(pattern).chain(of_not_null.map(|table| table.id)),
                 )
             }
             Key::TypeName => {

@@ -44,7 +44,7 @@ impl Editor<'_> {
                     return Err(invalid_grant("grant options can only be granted to roles"));
                 }
                 RoleName::Public => None,
-                // They have everything anyway, and dumps name them.
+                // Superusers have every privilege anyway, but dumps name them.
                 role if self.rights.name(role) == self.rights.first_superuser() => continue,
                 // A dropped role may have left privileges behind.
                 role if !grant.gives => Some(self.rights.name(role).to_owned()),

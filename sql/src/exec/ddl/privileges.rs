@@ -73,11 +73,8 @@ impl Editor<'_> {
             | Change::Comment(CommentTarget::Routine(_), _)
             | Change::Grant(Grant { on: Objects::Routines(_) | Objects::AllRoutines(..), .. })
             | Change::Comment(CommentTarget::Schema(_) | CommentTarget::Type(_) | CommentTarget::Extension(_), _)
-            | Change::Grant(Grant {
-                on:
-                    Objects::Nothing | Objects::Schemas(_) | Objects::Types(_) | Objects::Relations(_) | Objects::All(..),
-                ..
-            }) => Ok(()),
+            | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. })
+            | Change::Grant(Grant { on: Objects::Relations(_) | Objects::All(..), .. }) => Ok(()),
             Change::Grant(Grant { on: Objects::Database(name), .. }) => self.context.require_own_database(name),
             Change::Owner(Owned::Database(name), _) => {
                 self.context.require_own_database(name)?;

@@ -1,6 +1,6 @@
 //! COMMIT and ROLLBACK in a procedure or a DO block.
 //!
-//! They are allowed only if the top-level statement is all of its transaction, and only CALL and DO lie in between.
+//! Both are allowed only if the top-level statement is all of its transaction, and only CALL and DO lie in between.
 //! The transaction is replaced by a new one underneath the statement. After that the statement is never retried.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

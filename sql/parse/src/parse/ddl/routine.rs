@@ -277,7 +277,7 @@ pub struct CreateAggregate {
 /// CREATE OPERATOR.
 #[derive(Clone, Debug)]
 pub struct CreateOperator {
-    /// Its symbol, and perhaps its schema.
+    /// The operator's symbol, and perhaps its schema.
     pub name: TableName,
     pub operands: [WrittenType; 2],
     pub function: TableName,

@@ -155,7 +155,8 @@ impl Binder<'_> {
         let takes_first = |first: &Type| first.same_base(&state) || (first.is_string() && state.is_string());
         if skips_nulls && definition.initial.is_none() && !types.first().is_some_and(takes_first) {
             return Err(invalid(
-                "must not omit initial value when transition function is strict and transition type is not compatible with input type",
+                "must not omit initial value when transition function is strict and transition type is not compatible \
+                 with input type",
             ));
         }
         let initial = Typed::new(Expr::Constant(definition.initial.as_deref().into()), Type::Unknown);
