@@ -49,6 +49,25 @@ class Pip:
 
 
 @dataclass(frozen=True)
+class Conda:
+    """A package from conda-forge, for a version that Debian lacks."""
+
+    package: str
+
+    def key(self, source: Path) -> str:
+        return self.package
+
+    def install(self, source: Path, target: Path) -> None:
+        if not shutil.which("micromamba"):
+            raise HarnessError(f"{source.name} needs micromamba to install {self.package}: install it")
+        # micromamba refuses a folder that exists, even an empty one.
+        if target.exists():
+            target.rmdir()
+        channel = ["--override-channels", "--channel=conda-forge"]
+        run(["micromamba", "create", "--yes", "--prefix", target, *channel, self.package])
+
+
+@dataclass(frozen=True)
 class Npm:
     """node_modules for the recipe's package-lock.json. Write that with `--omit-lockfile-registry-resolved`.
 
@@ -65,10 +84,7 @@ class Npm:
             shutil.copy(source / name, target)
         run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"], cwd=target)
         if self.node:
-            if not shutil.which("micromamba"):
-                raise HarnessError(f"{source.name} needs micromamba to install Node.js {self.node}: install it")
-            channel = ["--override-channels", "--channel=conda-forge"]
-            run(["micromamba", "create", "--yes", "--prefix", target / "runtime", *channel, f"nodejs={self.node}"])
+            Conda(f"nodejs={self.node}").install(source, target / "runtime")
             (target / "bin").mkdir()
             (target / "bin/node").symlink_to(target / "runtime/bin/node")
 

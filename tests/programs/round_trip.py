@@ -25,9 +25,12 @@ def check(source: Database, grid: Server, postgres: Server) -> None:
         restore(dump(moved), returned)
         # A restore changes how PostgreSQL itself prints some expressions, so the control is restored too.
         restore(original, control)
-        expected, actual = normalize(dump(control)), normalize(dump(returned))
-    if difference := "".join(difflib.unified_diff(expected, actual, "PostgreSQL", "through Quorate")):
-        raise HarnessError(f"the database came back changed\n{difference}")
+        expect_same(dump(returned), dump(control), "the database that came back")
+
+
+def expect_same(actual: str, expected: str, subject: str) -> None:
+    if difference := "".join(difflib.unified_diff(normalize(expected), normalize(actual), "expected", "actual")):
+        raise HarnessError(f"{subject} differs\n{difference}")
 
 
 def dump(database: Database) -> str:

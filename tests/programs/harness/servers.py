@@ -111,9 +111,9 @@ def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) ->
 
 
 @contextlib.contextmanager
-def postgres(ports: Ports) -> Iterator[Server]:
+def postgres(ports: Ports, binaries: Path | None = None) -> Iterator[Server]:
     """Runs a private PostgreSQL server with Quorate's locale."""
-    binaries = _postgres_binaries()
+    binaries = binaries or _postgres_binaries()
     # PostgreSQL refuses to run as root.
     user = "nobody" if os.geteuid() == 0 else None
     port = ports.take()

@@ -1,23 +1,16 @@
 """pg_dump, pg_dumpall and pg_restore, on a schema with one object of every kind."""
 
-import difflib
 import re
 
 from programs.harness import servers
-from programs.harness.process import HarnessError
 from programs.installers import Preinstalled
 from programs.recipe import Context, Recipe, expect_equal, expect_in
-from programs.round_trip import dump, normalize, restore
+from programs.round_trip import dump, expect_same, restore
 
 RECIPE = Recipe(Preinstalled())
 
 # Quorate prints a function body in the standard's form as it was written. PostgreSQL normalizes it.
 STANDARD_BODY = re.compile(r"(?ms)^    (RETURN [^\n]*;$|BEGIN ATOMIC$.*?^END;$)")
-
-
-def expect_same(actual: str, expected: str, subject: str) -> None:
-    if difference := "".join(difflib.unified_diff(normalize(expected), normalize(actual), "expected", "actual")):
-        raise HarnessError(f"{subject} differs\n{difference}")
 
 
 @RECIPE.check("round-trip")
