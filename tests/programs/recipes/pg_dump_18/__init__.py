@@ -1,6 +1,5 @@
 """pg_dump 18, on a database that moves from PostgreSQL 18 to Quorate and back."""
 
-import shutil
 import tempfile
 from pathlib import Path
 
@@ -20,9 +19,9 @@ def round_trip(context: Context) -> None:
     def dump(database: Database) -> str:
         return context.run("pg_dump", database.url)
 
-    # The server runs as another user than root, who may not be able to read the installation.
+    # Under root the server runs as another user, who cannot read root's cache. The package cannot be moved.
     folder = Path(context.keep(tempfile.TemporaryDirectory(prefix="quorate-postgres-18-")))
-    shutil.copytree(context.installation, folder, symlinks=True, dirs_exist_ok=True)
+    RECIPE.installer.install(context.folder, folder)
     folder.chmod(0o755)
     roles = "".join(f"CREATE ROLE {role};\n" for role in ROLES)
     context.database.sql(f'ALTER DATABASE "{context.database.name}" SET quorate.postgres_version = 18')
