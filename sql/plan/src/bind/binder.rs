@@ -94,6 +94,8 @@ pub struct Binder<'a> {
     pub tables: Vec<Arc<Table>>,
     /// The ids of the tables that are named more than once.
     pub(crate) repeated_tables: Vec<u32>,
+    /// The ids of the tables that are used only through a parent. A stored definition does not depend on them.
+    pub(crate) unnamed_heirs: Vec<u32>,
     /// The number of subqueries in FROM so far that have no alias.
     pub(crate) unnamed_subqueries: u32,
     /// The next WITH clause is that of the statement itself.
@@ -185,6 +187,7 @@ impl<'a> Binder<'a> {
             prerequisites: Vec::new(),
             tables: Vec::new(),
             repeated_tables: Vec::new(),
+            unnamed_heirs: Vec::new(),
             unnamed_subqueries: 0,
             is_top_level: false,
             returned_xmax: None,
@@ -284,6 +287,7 @@ impl<'a> Binder<'a> {
         let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
         if self.tables.iter().any(|used| used.id == table.id) {
             self.repeated_tables.push(table.id);
+            self.unnamed_heirs.retain(|id| *id != table.id);
         } else {
             self.tables.push(table.clone());
         }

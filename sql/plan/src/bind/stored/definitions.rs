@@ -22,7 +22,8 @@ impl Binder<'_> {
                 Some(Object::Type(_) | Object::Extension(_) | Object::Routine(_) | Object::Table(_))
             )
         };
-        let ids = self.tables.iter().map(|table| table.id).chain(self.sequences.iter().map(|sequence| sequence.id));
+        let tables = self.tables.iter().map(|table| table.id).filter(|id| !self.unnamed_heirs.contains(id));
+        let ids = tables.chain(self.sequences.iter().map(|sequence| sequence.id));
         let wholes = ids.chain(self.names.rows().filter(is_provider)).map(Address::whole);
         BTreeSet::from_iter(wholes.chain(self.needs.iter().flat_map(|need| need.columns()))).into_iter().collect()
     }

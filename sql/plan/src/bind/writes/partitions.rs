@@ -36,7 +36,10 @@ impl Binder<'_> {
         for heir in self.catalog.heirs_of(&table) {
             match self.tables.iter().any(|known| known.id == heir.id) {
                 true => self.repeated_tables.extend([heir.id]),
-                false => self.tables.push(heir.clone()),
+                false => {
+                    self.tables.push(heir.clone());
+                    self.unnamed_heirs.push(heir.id);
+                }
             }
         }
         self.catalog.with_children(table)
