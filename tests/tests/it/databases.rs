@@ -215,12 +215,14 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
         ("bob", "ALTER DATABASE shop RENAME TO x", "42501: must be owner of database shop"),
         ("bob", "ALTER DATABASE shop CONNECTION LIMIT 9", "42501: must be owner of database shop"),
         ("bob", "ALTER DATABASE shop OWNER TO bob", "42501: must be owner of database shop"),
-        ("bob", "GRANT ALL ON DATABASE shop TO bob", "42501: must be owner of database shop"),
         ("bob", "ALTER DATABASE shop SET lock_timeout = 1", "42501: must be owner of database shop"),
         ("quorate", "DROP ROLE ann", "2BP01"),
     ] {
         assert_refused(&grid, user, "postgres", sql, expected).await;
     }
+    // Everybody has CONNECT, so as in PostgreSQL this only warns.
+    psql(&grid, "bob", "postgres", "GRANT ALL ON DATABASE shop TO bob").await.unwrap();
+    assert_refused(&grid, "bob", "shop", "CREATE SCHEMA mine", "42501").await;
 
     let mut superuser = connect(&grid, "shop", 2);
     superuser.batch("SELECT 1").await.unwrap();

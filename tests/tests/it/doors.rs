@@ -260,7 +260,6 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         ("Truncate", "TRUNCATE t"),
         ("Reindex", "REINDEX TABLE t"),
         ("Grant", "GRANT ALL ON t TO nobody"),
-        ("Grant", "GRANT CREATE ON SCHEMA public TO PUBLIC"),
         ("Owner", "ALTER TABLE t OWNER TO nobody"),
         ("Database", "CREATE DATABASE more"),
         ("Database", "DROP DATABASE demo"),
@@ -307,6 +306,9 @@ async fn a_role_without_privileges_reads_and_changes_nothing() {
         assert_eq!(ends(sql).await, Err("42501".to_owned()), "{sql}");
         ends("ROLLBACK").await.unwrap();
     }
+    // Everybody has USAGE, so as in PostgreSQL this only warns.
+    ends("GRANT CREATE ON SCHEMA public TO PUBLIC").await.unwrap();
+    assert_eq!(ends("CREATE TABLE more (id int)").await, Err("42501".to_owned()));
 
     // An error shows no row to a role that may not read it, though its failure takes that role back.
     owner.batch("ALTER TABLE t ADD CHECK (v > 0); GRANT UPDATE ON t TO nobody").await.unwrap();

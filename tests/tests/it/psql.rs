@@ -46,7 +46,7 @@ const ALIKE: &[&str] = &[
 /// and ports.
 const OWN: &[(&str, &str)] = &[
     (r"\l", "\ndemo|quorate|UTF8|"),
-    (r"\dx", "(0 rows)"),
+    (r"\dx", "\nplpgsql|1.0|pg_catalog|"),
     (r"\conninfo", "You are connected to database \"demo\" as user \"quorate\""),
 ];
 

@@ -176,7 +176,7 @@ mod tests {
     fn valid_postgresql_is_refused_by_name() {
         for (text, name) in [
             ("alter publication p add table t", "ALTER PUBLICATION"),
-            ("drop operator class c using btree", "DROP OPERATOR CLASS"),
+            ("drop operator class c using btree", "a user-defined operator class or family"),
             ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),
             ("update t set a = 1 where current of c returning a", "WHERE CURRENT OF"),
