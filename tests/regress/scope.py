@@ -1,4 +1,4 @@
-"""Decides which statements need a feature that Quorate does not aim at: C functions, rules, partitions, inheritance.
+"""Decides which statements are out of scope: those that need C functions, rules, partitions, inheritance.
 
 A statement is out of scope if it uses such a feature, or names an object that a statement out of scope has created or
 changed, until that object is dropped. TRUNCATE is enough for a table that has no rule left and differs only in its
