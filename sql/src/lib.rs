@@ -11,7 +11,9 @@
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
-pub use quorate_sql_catalog::{board, catalog, context, databases, settings, statistics, storage, table_statistics};
+pub use quorate_sql_catalog::{
+    board, catalog, collation, context, databases, settings, statistics, storage, table_statistics,
+};
 pub use quorate_sql_functions::{cast, functions};
 pub use quorate_sql_parse::parse;
 pub use quorate_sql_plan::{bind, logical, physical, plan, planner, print, program, virtual_tables};

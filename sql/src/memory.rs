@@ -65,6 +65,7 @@ struct State {
     roles: Arc<Roles>,
     feature_level: u32,
     has_auto_placement: bool,
+    collation: Option<Arc<str>>,
     ddl_fault: Option<DdlFault>,
 }
 
@@ -122,6 +123,7 @@ impl MemoryDatabase {
             roles: Arc::default(),
             feature_level: u32::MAX,
             has_auto_placement: false,
+            collation: None,
             ddl_fault: None,
         };
         MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
@@ -151,6 +153,11 @@ impl MemoryDatabase {
     /// Sets the database's option PLACEMENT, which at first is `hash`.
     pub fn set_auto_placement(&self, is_auto: bool) {
         lock(&self.state).has_auto_placement = is_auto;
+    }
+
+    /// Sets the default collation, before the first table is created.
+    pub fn set_default_collation(&self, name: &str) {
+        lock(&self.state).collation = Some(name.into());
     }
 
     /// Sets the feature level that sessions see, which at first is above all.
@@ -243,6 +250,10 @@ impl Database for MemoryDatabase {
 
     fn gateways(&self) -> &dyn Gateways {
         self
+    }
+
+    fn default_collation(&self) -> Option<Arc<str>> {
+        lock(&self.state).collation.clone()
     }
 
     fn has_auto_placement(&self) -> bool {

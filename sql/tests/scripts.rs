@@ -10,7 +10,7 @@
 //! - `data TEXT...`: the pieces that the next COPY FROM STDIN gets. `fail` makes the client give up in its middle.
 //! - `status`, `sync`, `cancelled` (the next statement is cancelled while it runs), `gateway` (the session is opened at another gateway),
 //!   `lose N` (the next N commits lose a race), `as ROLE` (the session is opened anew, as a role that it has proved), `secure` (all have to).
-//! - `placement auto` or `placement hash` sets the database's option.
+//! - `placement auto` or `placement hash` sets the database's option. `collation NAME` sets its default collation.
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -207,6 +207,10 @@ impl goldenscript::Runner for Runner {
         let name = command.prefix.clone().unwrap_or_default();
         if command.name == "gateway" {
             self.clients.insert(name, open(self.database.another_gateway(), "ann"));
+            return Ok(String::new());
+        }
+        if command.name == "collation" {
+            self.database.set_default_collation(&command.args[0].value);
             return Ok(String::new());
         }
         if command.name == "placement" {

@@ -72,6 +72,8 @@ fn definition(
     let locale = recorded::Locale {
         collate: Some(info.locale.collate).filter(|name| *name != default.collate),
         ctype: Some(info.locale.ctype).filter(|name| *name != default.ctype),
+        icu: info.locale.icu,
+        collation_version: info.locale.collation_version,
     };
     let options = recorded::Options {
         locale,

@@ -301,6 +301,8 @@ fn listing(orders: &DesiredState) -> Vec<DatabaseInfo> {
             locale: Locale {
                 collate: locale.collate.unwrap_or(default.collate),
                 ctype: locale.ctype.unwrap_or(default.ctype),
+                icu: locale.icu,
+                collation_version: locale.collation_version,
             },
             connection_limit: options.connection_limit,
             is_template: options.is_template,

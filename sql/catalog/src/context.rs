@@ -6,6 +6,7 @@ pub mod testing;
 pub use routine_call::RoutineCall;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crate::board::{AdvisoryLock, Signal};
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table};
@@ -112,6 +113,11 @@ pub trait EvalContext: Send + Sync {
     fn database_oid(&self) -> u32 {
         crate::catalog::oids::DATABASE
     }
+    /// The ICU collation of strings that have none of their own; `None` for byte order.
+    fn default_collation(&self) -> Option<Arc<str>> {
+        None
+    }
+
     /// The `LC_CTYPE` of the database connected to.
     fn ctype(&self) -> Ctype {
         Ctype::Unicode

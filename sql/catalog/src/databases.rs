@@ -1,6 +1,10 @@
 //! The properties of a database that are recorded outside its catalog: its locale, and who may connect or copy it.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
+
+use crate::collation::ICU_SUFFIX;
 
 /// The characters that case conversion, ILIKE and regular expressions treat as letters, digits and spaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,18 +23,29 @@ impl Ctype {
     }
 }
 
-/// The locale names of a database. Text is sorted in byte order under all that are accepted.
+/// The locale names of a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Locale {
     /// `LC_COLLATE`.
     pub collate: String,
     /// `LC_CTYPE`.
     pub ctype: String,
+    /// `ICU_LOCALE`, a language tag. It takes the place of `collate`.
+    pub icu: Option<String>,
+    /// The [version](crate::collation::VERSION) of its default collation when it was created; `None` for byte order.
+    pub collation_version: Option<String>,
+}
+
+/// The name of the default collation under these `LC_COLLATE` and `ICU_LOCALE`; `None` for byte order. A locale of the
+/// operating system stands for ICU's rules of its language.
+pub fn default_collation(collate: Option<&str>, icu: Option<&str>) -> Option<Arc<str>> {
+    let of_system = || Some(collate?.split('.').next()?).filter(|name| name.contains('_'));
+    Some(format!("{}{ICU_SUFFIX}", icu.or_else(of_system)?.replace('_', "-")).into())
 }
 
 impl Default for Locale {
     fn default() -> Locale {
-        Locale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned() }
+        Locale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned(), icu: None, collation_version: None }
     }
 }
 

@@ -8,6 +8,8 @@
 use quorate_sql_parse::parse;
 use quorate_sql_types::{cancel, corrections, error, format, key, keywords, row, types, value};
 
+pub mod collation;
+
 pub mod databases;
 pub mod name_pattern;
 pub mod statistics;

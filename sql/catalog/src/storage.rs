@@ -181,6 +181,10 @@ pub trait Database: Send + Sync {
     fn databases(&self) -> Option<Arc<dyn databases::Databases>> {
         None
     }
+    /// Its default collation, which never changes; `None` for byte order.
+    fn default_collation(&self) -> Option<Arc<str>> {
+        None
+    }
     /// Its `LC_CTYPE`, which never changes.
     fn ctype(&self) -> crate::databases::Ctype {
         crate::databases::Ctype::Unicode

@@ -81,7 +81,9 @@ pub use aggregate::{
     resolve_aggregate_call,
 };
 pub use calls::{ResolvedCall, is_function, resolve_call, resolve_function};
-pub use collation::{collated_case_mapping, collation_key, require_icu_collation, text_of_collation_key};
+pub use collation::{
+    COLLATION_KEY, collated_case_mapping, collation_key, has_collated_strings, value_of_collation_key,
+};
 pub use connection::address_as_text;
 pub use date_parts::extract;
 pub use input_checks::IS_JSON;

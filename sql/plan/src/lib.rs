@@ -12,7 +12,7 @@
 #![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
 
 use quorate_sql_catalog::{
-    board, catalog, context, databases, name_pattern, settings, statistics, storage, table_statistics,
+    board, catalog, collation, context, databases, name_pattern, settings, statistics, storage, table_statistics,
 };
 use quorate_sql_functions::{cast, functions};
 use quorate_sql_parse::parse;

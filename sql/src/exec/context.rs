@@ -252,6 +252,10 @@ impl EvalContext for StatementContext {
         own.map_or(oids::DATABASE, |(number, _)| oids::database(number))
     }
 
+    fn default_collation(&self) -> Option<Arc<str>> {
+        self.database.default_collation()
+    }
+
     fn ctype(&self) -> Ctype {
         self.database.ctype()
     }

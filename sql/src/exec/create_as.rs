@@ -29,7 +29,8 @@ pub(super) async fn run(
     transaction: &mut dyn Transaction,
     notices: &mut Vec<Notice>,
 ) -> Result<CommandTag, Error> {
-    let statement = Ddl { tag: TAG, concurrently: false, change: Change::CreateTable(definition(create, query)?) };
+    let statement =
+        Ddl { tag: TAG, concurrently: false, change: Change::CreateTable(definition(create, query, &run.context)?) };
     let earlier = notices.len();
     ddl::run(&statement, false, &run.context, transaction, notices).await?;
     let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
@@ -87,7 +88,7 @@ async fn insert_all(
 }
 
 /// The equivalent plain CREATE TABLE.
-fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, Error> {
+fn definition(create: &CreateTable, query: &SelectPlan, context: &StatementContext) -> Result<CreateTable, Error> {
     let names = create.query.as_ref().map_or(&[][..], |source| &source.column_names);
     if names.len() > query.columns.len() {
         return Err(Error::syntax("too many column names were specified"));
@@ -95,13 +96,13 @@ fn definition(create: &CreateTable, query: &SelectPlan) -> Result<CreateTable, E
     let mut plain = CreateTable { query: None, ..create.clone() };
     for (at, column) in query.columns.iter().enumerate() {
         let name = names.get(at).map_or(&column.name, |(name, _)| name).clone();
-        // A domain cannot have a collation.
-        let domain = column.domain.filter(|_| column.collation.is_none());
+        // A domain cannot have an ICU collation.
+        let domain = column.domain.filter(|_| column.collation.as_deref().is_none_or(crate::parse::is_byte_order));
         plain.columns.push(ColumnDefinition {
             name,
             position: None,
             ty: domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
-            collation: stored_collation(column)?,
+            collation: stored_collation(column, context)?,
             not_null: false,
             filling: None,
         });

@@ -7,6 +7,7 @@
 
 mod analyze;
 mod attributes;
+mod collations;
 mod columns;
 mod comments;
 mod constraints;

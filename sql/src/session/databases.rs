@@ -16,6 +16,8 @@ use super::streams::Execution;
 use crate::answer::{CommandTag, Notice};
 use crate::cancel::interruptible;
 use crate::catalog::{Acl, Rights, denied};
+use crate::collation;
+use crate::databases::default_collation;
 use crate::databases::{DatabaseInfo, Locale};
 use crate::error::{Error, SqlState};
 use crate::exec::statement::present_catalog;
@@ -68,10 +70,26 @@ fn locale_of(create: &CreateDatabase, template: &DatabaseInfo) -> Result<Locale,
         }
         _ => Ok(written.as_ref().unwrap_or(inherited).clone()),
     };
-    Ok(Locale {
-        collate: choose("collation", &create.collate, &template.locale.collate)?,
-        ctype: choose("LC_CTYPE", &create.ctype, &template.locale.ctype)?,
-    })
+    let invalid = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    let (collate, inherited) = (choose("collation", &create.collate, &template.locale.collate)?, &template.locale);
+    let icu = match (create.uses_icu.unwrap_or(inherited.icu.is_some()), &create.icu_locale) {
+        (true, Some(written)) => Some(written.split('.').next().unwrap_or(written).replace('_', "-")),
+        (true, None) => Some(inherited.icu.clone().ok_or_else(|| invalid("ICU locale must be specified"))?),
+        (false, Some(_)) => {
+            let message = "ICU locale cannot be specified unless locale provider is ICU";
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        (false, None) => None,
+    };
+    let ctype = choose("LC_CTYPE", &create.ctype, &inherited.ctype)?;
+    if !template.is_builtin {
+        let [written, kept] = [&icu, &inherited.icu].map(|icu| icu.clone().unwrap_or_else(|| "none".to_owned()));
+        choose("ICU locale", &Some(written), &kept)?;
+        return Ok(Locale { collate, ctype, ..inherited.clone() });
+    }
+    let collation = default_collation(Some(&collate), icu.as_deref());
+    collation.as_deref().map(collation::require_icu_collation).transpose()?;
+    Ok(Locale { collate, ctype, icu, collation_version: collation.map(|_| collation::VERSION.to_owned()) })
 }
 
 fn is_same_locale(one: &str, other: &str) -> bool {
@@ -258,6 +276,11 @@ impl Session {
             allows_connections: create.options.allows_connections.unwrap_or(true),
             ..DatabaseInfo::new(0, name)
         };
+        if info.locale.collation_version.is_some() && self.database.feature_level() < Feature::Collations.level() {
+            let message = format!("a default collation needs feature level {}", Feature::Collations.level());
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_hint("Finalize the upgrade with quorate-admin gridUpgrade -finalize, or use LOCALE 'C.UTF-8'."));
+        }
         require_unused_name(databases, name)?;
         if !template.is_builtin {
             self.await_no_sessions(databases, "source database", source).await?;

@@ -12,7 +12,7 @@ use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_sql::board::Board;
 use quorate_sql::catalog::Description;
-use quorate_sql::databases::Ctype;
+use quorate_sql::databases::{Ctype, default_collation};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
@@ -68,6 +68,8 @@ pub(crate) struct DatabaseState {
     pub(crate) databases: SharedDatabases,
     pub(crate) scratch: SharedScratch,
     pub(crate) ctype: Ctype,
+    /// The default collation; `None` for byte order.
+    pub(crate) collation: Option<Arc<str>>,
     /// The instances of the grid.
     pub(crate) gateways: RwLock<Vec<u32>>,
     /// The default isolation level, if the database was created with one.
@@ -142,6 +144,10 @@ impl DatabaseState {
             roles,
             databases,
             scratch,
+            collation: default_collation(
+                directory.options.locale.collate.as_deref(),
+                directory.options.locale.icu.as_deref(),
+            ),
             ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
             gateway,
             coordinator,

@@ -178,6 +178,10 @@ impl storage::Database for Database {
         self.inner.databases.get().cloned()
     }
 
+    fn default_collation(&self) -> Option<Arc<str>> {
+        self.inner.collation.clone()
+    }
+
     fn ctype(&self) -> Ctype {
         self.inner.ctype
     }

@@ -38,10 +38,16 @@ pub struct Locale {
     pub collate: Option<String>,
     /// `LC_CTYPE`.
     pub ctype: Option<String>,
+    /// `ICU_LOCALE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub icu: Option<String>,
+    /// The version of the default collation; `None` for byte order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collation_version: Option<String>,
 }
 
 impl Locale {
-    /// Whether both names are the defaults.
+    /// Whether all names are the defaults.
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()

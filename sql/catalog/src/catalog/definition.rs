@@ -56,7 +56,7 @@ fn index_body(table: &Table, index: &Index, show: Show<'_>, operator: &dyn Fn(us
             (true, true) => " DESC",
             (true, false) => " DESC NULLS LAST",
         };
-        format!("{}{class}{order}{}", shown[at], operator(at))
+        format!("{}{}{class}{order}{}", shown[at], part.order.clause(), operator(at))
     });
     format!(
         "USING {} ({}){}{}{}",

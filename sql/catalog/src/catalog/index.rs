@@ -22,6 +22,7 @@ pub use classes::OperatorClass;
 pub use method::TermKind;
 
 use super::{Distribution, Table, oids};
+use crate::collation::{Collation, KeyOrder};
 use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::key;
@@ -82,7 +83,7 @@ pub enum Role {
     Plain,
     /// A UNIQUE constraint of the same name.
     Unique,
-    /// The primary key. It has entries only where it is not the key of the rows.
+    /// The primary key. It has entries only where the key of the rows has more columns or another order.
     Primary,
     /// Hidden: the keys of the rows once more, for the children that refer to them.
     Anchor,
@@ -97,8 +98,10 @@ pub struct IndexKey {
     pub ty: Type,
     pub descending: bool,
     pub nulls_first: bool,
-    /// An operator class that is not the default, or has options, which follow its name. All order text by its bytes.
+    /// An operator class that is not the default, or has options, which follow its name.
     pub class: Option<String>,
+    #[serde(skip)]
+    pub order: KeyOrder,
 }
 
 /// What ANALYZE found.
@@ -123,7 +126,7 @@ impl IndexKey {
             return Ok(());
         }
         let start = out.len();
-        key::encode_value(value, out)?;
+        self.order.encode(value, out)?;
         if self.descending {
             out[start..].iter_mut().for_each(|byte| *byte = !*byte);
         }
@@ -136,11 +139,11 @@ impl IndexKey {
             return Ok(Value::Null);
         }
         if !self.descending {
-            return key::decode_value(input, &self.ty);
+            return self.order.decode(input, &self.ty);
         }
         let ascending: Vec<u8> = input.iter().map(|byte| !byte).collect();
         let mut rest = &ascending[..];
-        let value = key::decode_value(&mut rest, &self.ty)?;
+        let value = self.order.decode(&mut rest, &self.ty)?;
         *input = &input[input.len() - rest.len()..];
         Ok(value)
     }
@@ -209,10 +212,18 @@ impl Index {
     /// Gives it new, empty storage, whose entries will be computed with `semantics`.
     pub fn renew_storage(&mut self, storage_id: u32, semantics: Semantics) {
         self.storage_id = storage_id;
+        for collation in self.keys.iter_mut().filter_map(|part| part.order.collation.as_mut()) {
+            *collation = Collation::current(collation.name.clone());
+        }
         // Without expressions it keeps the default, and its table keeps the older on-disk format.
         if self.has_expressions() {
             self.semantics = self.semantics.max(semantics);
         }
+    }
+
+    /// Whether this binary can compute its keys.
+    pub fn has_current_collations(&self) -> bool {
+        self.keys.iter().filter_map(|part| part.order.collation.as_ref()).all(Collation::is_current)
     }
 
     pub fn is_constraint(&self) -> bool {
@@ -302,6 +313,7 @@ impl Table {
                 descending: false,
                 nulls_first: false,
                 class: None,
+                order: KeyOrder::default(),
             }
         };
         Some(Index {
@@ -383,6 +395,7 @@ mod tests {
                     descending: rng.random(),
                     nulls_first: rng.random(),
                     class: None,
+                    order: KeyOrder::default(),
                 }
             };
             index.keys = (0..3).map(part).collect();

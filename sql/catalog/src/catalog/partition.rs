@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::{Catalog, Index, Table, oids};
+use crate::collation::KeyOrder;
 use crate::error::Error;
 use crate::key;
 use crate::parse::ddl::{Indexed, PartitionBound, PartitionStrategy, RangeLimit};
@@ -31,6 +32,8 @@ pub struct PartitionKey {
     /// A column by its id, or an expression.
     pub source: Indexed<usize>,
     pub ty: Type,
+    /// Only ranges follow a collation.
+    pub order: KeyOrder,
 }
 
 /// A partition as its parent lists it.
@@ -62,9 +65,9 @@ impl BoundValue {
     pub const NULL: &[u8] = &[0xFF];
 
     /// The key encoding of a value.
-    pub fn encode(value: &Value) -> Result<Vec<u8>, Error> {
+    pub fn encode(value: &Value, order: &KeyOrder) -> Result<Vec<u8>, Error> {
         let mut encoded = Vec::new();
-        key::encode_value(value, &mut encoded).map(|()| encoded)
+        order.encode(value, &mut encoded).map(|()| encoded)
     }
 
     /// Whether it is NULL.
@@ -106,7 +109,7 @@ impl Partitioning {
             }));
         }
         let mut encoded = Vec::new();
-        values.iter().try_for_each(|value| key::encode_value(value, &mut encoded))?;
+        values.iter().zip(&self.keys).try_for_each(|(value, key)| key.order.encode(value, &mut encoded))?;
         let found = if self.strategy == PartitionStrategy::List {
             bounds().position(
                 |bound| matches!(bound, PartitionBound::List(list) if list.iter().any(|it| it.encoded == encoded)),

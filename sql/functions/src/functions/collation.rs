@@ -1,98 +1,94 @@
-//! ICU collations: sort keys and case mapping.
+//! The functions through which the binder applies an ICU collation: sort keys and case mapping.
 //!
-//! Every collation is deterministic. Strings that ICU considers equal are ordered by their bytes, so equality, hashing
-//! and uniqueness never depend on a collation. Sort keys may change with ICU's data. They are therefore never stored,
-//! and these functions are not in the registry, so they are never pushed down either.
+//! The key of a value has the value's type, its ordinary order is the collation's, and it contains the value. These
+//! functions are not in the registry, so they are never pushed down.
 
-use std::cell::RefCell;
-
-use icu_collator::options::CollatorOptions;
-use icu_collator::{Collator, CollatorBorrowed};
-use icu_locale_core::Locale;
+use std::sync::Arc;
 
 use super::{Body, FunctionSig};
-use crate::error::{Error, SqlState};
-use crate::types::Type;
+use crate::collation::sort_key;
+use crate::error::Error;
+use crate::extended::citext::{Citext, lower_of};
+use crate::types::{Category, Type};
 use crate::value::{Value, mismatch};
 
-const ICU_SUFFIX: &str = "-x-icu";
-/// Ends the ICU part of a sort key. It is below every character of that part.
+/// The name of [`collation_key`].
+pub const COLLATION_KEY: &str = "collation_key";
+/// Ends the ICU part of a key. It is below every character of that part.
 const SEPARATOR: char = '\u{1}';
 const FIRST_KEY_CHARACTER: u32 = 2;
-const CACHED_COLLATORS: usize = 4;
-
-thread_local! {
-    static COLLATORS: RefCell<Vec<(String, CollatorBorrowed<'static>)>> = const { RefCell::new(Vec::new()) };
-}
-
-/// Checks that there is an ICU collation with this name.
-///
-/// # Errors
-/// 42704 if there is none, 0A000 for a locale of the operating system.
-pub fn require_icu_collation(name: &str) -> Result<(), Error> {
-    with_collator(name, |_| ())
-}
-
-fn new_collator(name: &str) -> Result<CollatorBorrowed<'static>, Error> {
-    let hint = "Use \"C\", or an ICU collation such as \"en-US-x-icu\" or \"und-x-icu\".";
-    let undefined = || {
-        let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-        Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(hint)
-    };
-    let Some(tag) = name.strip_suffix(ICU_SUFFIX) else {
-        let is_system_locale = name.split_once('_').is_some_and(|(language, _)| matches!(language.len(), 2 | 3));
-        return Err(if is_system_locale {
-            Error::unsupported(format_args!("collation \"{name}\""), hint)
-        } else {
-            undefined()
-        });
-    };
-    let locale = Locale::try_from_str(tag).map_err(|_| undefined())?;
-    // The library would ignore other keywords, such as the strength, and sort differently than asked.
-    let is_supported = |key: &str| matches!(key, "co" | "kn" | "kf");
-    if let Some((key, _)) = locale.extensions.unicode.keywords.iter().find(|(key, _)| !is_supported(key.as_str())) {
-        return Err(Error::unsupported(format_args!("the collation keyword \"{key}\""), "Use co, kn or kf."));
-    }
-    Collator::try_new(locale.into(), CollatorOptions::default()).map_err(|_| undefined())
-}
-
-fn with_collator<T>(name: &str, work: impl FnOnce(&CollatorBorrowed<'static>) -> T) -> Result<T, Error> {
-    COLLATORS.with_borrow_mut(|cache| {
-        if let Some((_, collator)) = cache.iter().find(|(cached, _)| cached == name) {
-            return Ok(work(collator));
-        }
-        cache.truncate(CACHED_COLLATORS - 1);
-        cache.insert(0, (name.to_owned(), new_collator(name)?));
-        Ok(work(&cache[0].1))
-    })
-}
 
 fn text(value: &Value) -> Result<&str, Error> {
     value.as_str().ok_or_else(|| mismatch("text", value))
 }
 
-fn sort_key(text: &str, collation: &str) -> Result<String, Error> {
-    let mut bytes = Vec::new();
-    let Ok(()) = with_collator(collation, |collator| collator.write_sort_key_to(text, &mut bytes))?;
-    let mut key: String =
-        bytes.into_iter().filter_map(|byte| char::from_u32(u32::from(byte) + FIRST_KEY_CHARACTER)).collect();
-    key.push(SEPARATOR);
-    key.push_str(text);
-    Ok(key)
+/// Whether values of this type contain strings that follow a database's default collation. A `name` does not.
+pub fn has_collated_strings(ty: &Type) -> bool {
+    match ty.element().unwrap_or(ty) {
+        Type::Name => false,
+        ty if ty.is_record() => ty.fields().is_none_or(|all| all.iter().any(|field| has_collated_strings(&field.ty))),
+        ty => matches!(ty.category(), Category::String | Category::Unknown),
+    }
 }
 
-/// Takes a text and the name of an ICU collation, and returns a text whose byte order is that collation's order.
-pub fn collation_key() -> FunctionSig {
-    let body = Body::Code(|_, arguments| Ok(Value::text(sort_key(text(&arguments[0])?, text(&arguments[1])?)?)));
-    FunctionSig::new("collation_key", vec![Type::Text, Type::Text], Type::Text, body)
+/// Replaces the strings in a value, also in its elements and fields.
+fn map_strings(value: &Value, change: &dyn Fn(&Value) -> Result<Value, Error>) -> Result<Value, Error> {
+    match value {
+        Value::Null => Ok(Value::Null),
+        Value::Array(array) => Ok(array.map(array.element_type().clone(), |it| map_strings(it, change))?.into()),
+        Value::Record(record) => {
+            let values = record.values().iter().zip(record.fields()).map(|(value, field)| {
+                match has_collated_strings(&field.ty) {
+                    true => stacker::maybe_grow(64 << 10, 1 << 20, || map_strings(value, change)),
+                    false => Ok(value.clone()),
+                }
+            });
+            Ok(Value::record(record.ty().clone(), values.collect::<Result<_, _>>()?))
+        }
+        string => change(string),
+    }
+}
+
+fn key_of(string: &Value, collation: &str) -> Result<Value, Error> {
+    let key = |compared: &str, original: &str| -> Result<Arc<str>, Error> {
+        let bytes = sort_key(compared, collation)?.into_iter();
+        let characters = bytes.filter_map(|byte| char::from_u32(u32::from(byte) + FIRST_KEY_CHARACTER));
+        Ok(String::from_iter(characters.chain([SEPARATOR]).chain(original.chars())).into())
+    };
+    Ok(match string {
+        Value::Text(text) => Value::Text(key(text, text)?),
+        Value::Char(text) => Value::Char(key(text.trim_end_matches(' '), text)?),
+        // The key is compared in lower case too, which does not change hexadecimal digits.
+        other => {
+            let Citext(text) = other.datum::<Citext>()?;
+            let key = hex::encode(sort_key(&String::from_iter(text.chars().map(lower_of)), collation)?);
+            Value::of(Citext(format!("{key}{SEPARATOR}{text}").into()))
+        }
+    })
+}
+
+fn string_of(key: &Value) -> Result<Value, Error> {
+    let original = |key: &str| Arc::from(key.split_once(SEPARATOR).map_or("", |(_, original)| original));
+    Ok(match key {
+        Value::Text(key) => Value::Text(original(key)),
+        Value::Char(key) => Value::Char(original(key)),
+        other => Value::of(Citext(original(&other.datum::<Citext>()?.0))),
+    })
+}
+
+/// Takes a value of type `ty` and the name of an ICU collation, and returns the value's key.
+pub fn collation_key(ty: &Type) -> FunctionSig {
+    let body = Body::Code(|_, arguments| {
+        let collation = text(&arguments[1])?;
+        map_strings(&arguments[0], &|string| key_of(string, collation))
+    });
+    FunctionSig::new(COLLATION_KEY, vec![ty.clone(), Type::Text], ty.clone(), body)
 }
 
 /// The inverse of [`collation_key`].
-pub fn text_of_collation_key() -> FunctionSig {
-    let body = Body::Code(|_, arguments| {
-        Ok(Value::text(text(&arguments[0])?.split_once(SEPARATOR).map_or("", |(_, original)| original)))
-    });
-    FunctionSig::new("text_of_collation_key", vec![Type::Text], Type::Text, body)
+pub fn value_of_collation_key(ty: &Type) -> FunctionSig {
+    let body = Body::Code(|_, arguments| map_strings(&arguments[0], &string_of));
+    FunctionSig::new("value_of_collation_key", vec![ty.clone()], ty.clone(), body)
 }
 
 fn has_dotless_i(collation: &str) -> bool {
@@ -122,24 +118,33 @@ pub fn collated_case_mapping(name: &str) -> Option<FunctionSig> {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
     use super::*;
 
+    /// Makes a value of a string type, and gives the text by which that type compares.
+    type Kind = (fn(Arc<str>) -> Value, fn(&str) -> String);
+
     #[test]
-    fn key_order_is_the_collators_order_and_then_byte_order() {
-        let alphabet: Vec<char> = "aAäåÅbßszZ019 -_\u{1}\u{301}éch中😀".chars().collect();
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-        let mut below = |bound: usize| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) as usize % bound
-        };
-        for name in ["und-x-icu", "sv-x-icu", "cs-x-icu", "de-u-co-phonebk-x-icu", "und-u-kn-true-x-icu"] {
-            for _ in 0..1000 {
-                let [a, b]: [String; 2] =
-                    std::array::from_fn(|_| (0..below(4)).map(|_| alphabet[below(alphabet.len())]).collect());
-                let expected = with_collator(name, |collator| collator.compare(&a, &b)).unwrap().then(a.cmp(&b));
-                let keys = (sort_key(&a, name).unwrap(), sort_key(&b, name).unwrap());
-                assert_eq!(keys.0.cmp(&keys.1), expected, "{a:?} and {b:?} in {name}");
-                assert_eq!(keys.0.split_once(SEPARATOR).unwrap().1, a);
+    fn keys_have_the_collations_order_keep_equality_and_contain_the_value() {
+        let alphabet = Vec::from_iter("aAäÄbßsZ0 -\u{1}\u{301}中".chars());
+        let mut rng = StdRng::seed_from_u64(63);
+        let kinds: [Kind; 3] = [
+            (Value::Text, str::to_owned),
+            (Value::Char, |text| text.trim_end_matches(' ').to_owned()),
+            (|text| Value::of(Citext(text)), str::to_lowercase),
+        ];
+        for (make, compared) in kinds {
+            for _ in 0..2000 {
+                let texts: [String; 2] = std::array::from_fn(|_| {
+                    (0..rng.random_range(0..4)).map(|_| alphabet[rng.random_range(0..alphabet.len())]).collect()
+                });
+                let values = texts.each_ref().map(|text| make(text.as_str().into()));
+                let [a, b] = values.each_ref().map(|value| key_of(value, "sv-x-icu").unwrap());
+                let [first, second] = texts.each_ref().map(|text| sort_key(&compared(text), "sv-x-icu").unwrap());
+                assert_eq!(a.cmp(&b), first.cmp(&second).then(values[0].cmp(&values[1])), "{texts:?}");
+                assert_eq!(format!("{:?}", string_of(&a).unwrap()), format!("{:?}", values[0]));
             }
         }
     }

@@ -134,6 +134,7 @@ impl Reader<'_> {
             let nulls_not_distinct = self.nulls_not_distinct();
             let ascending = |(name, _)| IndexElement {
                 indexed: Indexed::Column(name),
+                collation: None,
                 class: None,
                 descending: false,
                 nulls_first: false,

@@ -37,6 +37,10 @@ pub struct CreateDatabase {
     pub collate: Option<String>,
     /// LC_CTYPE or LOCALE.
     pub ctype: Option<String>,
+    /// Whether LOCALE_PROVIDER is `icu`.
+    pub uses_icu: Option<bool>,
+    /// ICU_LOCALE, or LOCALE under that provider.
+    pub icu_locale: Option<String>,
     pub options: DatabaseOptions,
 }
 
@@ -179,18 +183,13 @@ fn language_of(locale: &str) -> Result<Option<&str>, Error> {
         None if matches!(locale, "C" | "POSIX") || (base == "C" && is_utf8) => Ok(None),
         Some((language, territory)) if is_code(language) && is_code(territory) && is_utf8 => Ok(Some(language)),
         _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid locale name: \"{locale}\""))
-            .with_hint("Use C, POSIX or C.UTF-8.")),
+            .with_hint("Use C, POSIX, C.UTF-8, or a name such as en_US.UTF-8.")),
     }
 }
 
 /// Refuses the locales under which PostgreSQL would give other results.
 fn check_locale(create: &CreateDatabase) -> Result<(), Error> {
-    if let Some(collate) = &create.collate
-        && language_of(collate)?.is_some()
-    {
-        let hint = "Text is always sorted in byte order. Omit LOCALE and LC_COLLATE, or use C.UTF-8.";
-        return Err(Error::unsupported(format_args!("collation \"{collate}\""), hint));
-    }
+    create.collate.as_deref().map(language_of).transpose()?;
     // These languages have case rules of their own for the letter i.
     if let Some(ctype) = &create.ctype
         && matches!(language_of(ctype)?, Some("tr" | "az" | "crh" | "ku" | "tt"))
@@ -204,6 +203,7 @@ impl Reader<'_> {
     /// The rest of CREATE DATABASE.
     pub(super) fn create_database(&mut self) -> Result<Statement, Stop> {
         let (name, mut create, mut locale) = (self.database_name()?, CreateDatabase::default(), None);
+        let (mut provider, mut builtin) = (None, None);
         for option in self.database_options()? {
             match (option.name.as_str(), option.value.clone()) {
                 ("owner", value) => create.owner = value.map(RoleName::Named),
@@ -211,7 +211,7 @@ impl Reader<'_> {
                 ("locale", value) => locale = value,
                 ("lc_collate", value) => create.collate = value,
                 ("lc_ctype", value) => create.ctype = value,
-                ("encoding" | "strategy" | "locale_provider" | "icu_locale" | "collation_version" | "oid", None) => {}
+                ("encoding" | "strategy" | "locale_provider" | "icu_rules" | "collation_version" | "oid", None) => {}
                 ("encoding", Some(value)) => check_encoding(&value).map_err(|error| option.locate(error))?,
                 ("strategy", Some(value)) if ["wal_log", "file_copy"].contains(&&*value.to_lowercase()) => {}
                 ("strategy", Some(value)) => {
@@ -219,19 +219,35 @@ impl Reader<'_> {
                         .with_hint("Valid strategies are \"wal_log\" and \"file_copy\".")
                         .into());
                 }
-                ("locale_provider", Some(value)) if value.eq_ignore_ascii_case("libc") => {}
-                ("locale_provider", Some(value)) if !value.eq_ignore_ascii_case("icu") => {
+                ("locale_provider", Some(value)) if ["libc", "icu", "builtin"].contains(&&*value.to_lowercase()) => {
+                    provider = Some(value.to_lowercase());
+                }
+                ("locale_provider", Some(value)) => {
                     let message = format!("unrecognized locale provider: {value}");
                     return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message).into());
                 }
-                ("locale_provider" | "icu_locale", Some(_)) => {
-                    return Err(Error::unsupported("an ICU locale", "Use LOCALE 'C.UTF-8'.").into());
-                }
-                (name @ ("collation_version" | "oid"), Some(_)) => {
+                ("icu_locale", value) => create.icu_locale = value,
+                ("builtin_locale", value) => builtin = value,
+                (name @ ("icu_rules" | "collation_version" | "oid"), Some(_)) => {
                     return Err(Error::unsupported(format_args!("option \"{name}\""), "Leave it out.").into());
                 }
                 _ => create.options.set(&option)?,
             }
+        }
+        create.uses_icu = provider.as_ref().map(|provider| provider == "icu");
+        match provider.as_deref() {
+            Some("icu") => {
+                create.icu_locale = create.icu_locale.or_else(|| locale.clone());
+                // A language tag is no name for the other two.
+                locale = locale.filter(|name| language_of(name).is_ok());
+            }
+            // All its locales sort by bytes.
+            Some("builtin") => {
+                let is_ascii = builtin.as_ref().or(locale.as_ref()).is_some_and(|name| name == "C");
+                (create.collate, create.ctype) =
+                    (Some("C".to_owned()), Some(if is_ascii { "C" } else { "C.UTF-8" }.to_owned()));
+            }
+            _ => {}
         }
         (create.collate, create.ctype) = (create.collate.or_else(|| locale.clone()), create.ctype.or(locale));
         check_locale(&create)?;
@@ -254,7 +270,11 @@ impl Reader<'_> {
             return Ok(statement(name, DatabaseAction::Rename(self.database_name()?)));
         }
         if self.sees("REFRESH") {
-            return Err(Error::unsupported("REFRESH COLLATION VERSION", "Collations have no versions here.").into());
+            return Err(Error::unsupported(
+                "REFRESH COLLATION VERSION",
+                "Indexes record the version of their collation. REINDEX renews it.",
+            )
+            .into());
         }
         let mut options = DatabaseOptions::default();
         self.database_options()?.iter().try_for_each(|option| options.set(option))?;

@@ -360,6 +360,7 @@ pub struct IndexDefinition {
 #[derive(Clone, Debug)]
 pub struct IndexElement {
     pub indexed: Indexed<String>,
+    pub collation: Option<String>,
     pub class: Option<String>,
     pub descending: bool,
     pub nulls_first: bool,

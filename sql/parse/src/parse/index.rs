@@ -123,13 +123,7 @@ impl Reader<'_> {
         } else {
             Indexed::Column(self.identifier()?)
         };
-        let position = self.position();
-        if let Some(name) = self.collation()?.filter(|name| !super::is_byte_order(name)) {
-            let hint = "Omit COLLATE. Indexes are in byte order, and serve equality in every collation.";
-            return Err(Error::unsupported(format_args!("collation \"{name}\" in an index"), hint)
-                .located(position)
-                .into());
-        }
+        let collation = self.collation()?;
         let has_class = matches!(self.parser.peek_token_ref().token, Token::Word(_))
             && !["ASC", "DESC", "NULLS", "WITH"].iter().any(|word| self.sees(word));
         let mut class = has_class.then(|| self.table_name()).transpose()?.map(|class| class.name);
@@ -138,7 +132,7 @@ impl Reader<'_> {
         }
         let descending = !self.word("ASC") && self.word("DESC");
         let nulls_first = !self.words(&["NULLS", "LAST"]) && (self.words(&["NULLS", "FIRST"]) || descending);
-        Ok(IndexElement { indexed, class, descending, nulls_first })
+        Ok(IndexElement { indexed, collation, class, descending, nulls_first })
     }
 
     pub(super) fn include(&mut self) -> Result<Names, Stop> {

@@ -28,7 +28,7 @@ pub struct RelationColumn {
     pub ty: Type,
     /// The column's number in its table, from 1; 0 if it is not one of a table.
     pub number: i16,
-    /// The name of its ICU collation, if it has one.
+    /// The name of its collation, unless that is the default.
     pub collation: Option<Arc<str>>,
     /// Whether it is of a domain.
     pub declaration: Declaration,

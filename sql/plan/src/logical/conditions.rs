@@ -4,8 +4,9 @@
 //! integers, or both text.
 
 use super::expression::{Comparison, Expr, Scope};
+use crate::collation::KeyOrder;
 use crate::error::Error;
-use crate::functions::BinaryOp;
+use crate::functions::{BinaryOp, COLLATION_KEY, value_of_collation_key};
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
@@ -84,6 +85,33 @@ pub(crate) fn bound(part: &Expr, key: &Expr, ty: &Type) -> Option<(BinaryOp, Exp
         return Some((function.op.commuted()?, left.clone()));
     }
     None
+}
+
+/// The operand of `expr` if that is its sort key in the named collation, or else `expr` itself for byte order.
+pub(crate) fn ordered_operand<'e>(expr: &'e Expr, order: &KeyOrder) -> Option<&'e Expr> {
+    match (expr, order.name()) {
+        (_, None) => Some(expr),
+        (Expr::Function(function, arguments), Some(name)) if function.name == COLLATION_KEY => match &arguments[..] {
+            [operand, Expr::Constant(Value::Text(collation))] if **collation == *name => Some(operand),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// As [`bound`], for a key that is stored in `order`. Only equality holds in all collations alike.
+pub(crate) fn ordered_bound(part: &Expr, key: &Expr, ty: &Type, order: &KeyOrder) -> Option<(BinaryOp, Expr)> {
+    if order.collation.is_none() {
+        return bound(part, key, ty);
+    }
+    let Expr::Binary(binary) = part else { return None };
+    let is_key = |side: &&Expr| ordered_operand(side, order).is_some_and(|operand| same(operand, key));
+    let Some(sort_key) = [&binary.1, &binary.2].into_iter().find(is_key) else {
+        return Some((BinaryOp::Equal, equal_to(part, key, ty)?));
+    };
+    let (op, other) = bound(part, sort_key, ty)?;
+    let value = ordered_operand(&other, order).cloned();
+    Some((op, value.unwrap_or_else(|| Expr::Function(Box::new(value_of_collation_key(ty)), vec![other]))))
 }
 
 pub(crate) fn equal_to(part: &Expr, key: &Expr, ty: &Type) -> Option<Expr> {

@@ -204,7 +204,10 @@ impl Optimizer<'_, '_> {
 
     fn usable_indexes(&self, table: &Table) -> Vec<BoundIndex> {
         let primary = table.row_index();
-        let secondary = table.indexes.iter().filter(|index| !index.building && index.role != Role::Anchor);
+        let secondary = table
+            .indexes
+            .iter()
+            .filter(|index| !index.building && index.role != Role::Anchor && index.has_current_collations());
         // The number of entries that a search reads would tell which terms hidden rows have.
         let hides_rows = || crate::bind::row_security::hides_rows(self.binder.context, table);
         let secondary = secondary.filter(|index| !(index.is_inverted() && hides_rows()));

@@ -12,7 +12,9 @@ use crate::context::EvalContext;
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::key;
-use crate::logical::conditions::{KeyValues, bound, conjuncts, equal_to, is_fixed, one_of, same};
+use crate::logical::conditions::{
+    KeyValues, conjuncts, equal_to, is_fixed, one_of, ordered_bound, ordered_operand, same,
+};
 use crate::logical::expression::{Expr, Scope, Special};
 use crate::logical::implication::implies;
 use crate::logical::inverted::search::{SearchCondition, TermQuery};
@@ -109,12 +111,12 @@ fn row_bound(condition: &Expr, keys: &[Expr], parts: &[IndexKey]) -> Option<(boo
         _ => None,
     };
     let Expr::Or(branches) = condition else {
-        let (op, value) = bound(condition, key, &part.ty)?;
+        let (op, value) = ordered_bound(condition, key, &part.ty, &part.order)?;
         return Some((direction(op)?, vec![value]));
     };
     let [first, second] = &branches[..] else { return None };
     let (beyond, tie) = if let Expr::And(_) = first { (second, first) } else { (first, second) };
-    let (op, value) = bound(beyond, key, &part.ty)?;
+    let (op, value) = ordered_bound(beyond, key, &part.ty, &part.order)?;
     let (is_lower, tie) = (direction(op)?, conjuncts(Some(tie.clone())));
     tie.iter().find(|condition| equal_to(condition, key, &part.ty).is_some_and(|equal| same(&equal, &value)))?;
     let mut values = vec![value];
@@ -153,7 +155,8 @@ impl IndexPath {
         }
         let (mut equal, mut lower, mut upper, mut pattern, mut not_null) = (Vec::new(), None, None, None, false);
         let (mut lower_rest, mut upper_rest, mut is_row_comparison) = (Vec::new(), Vec::new(), false);
-        for (key, IndexKey { ty, .. }) in bound_index.keys.iter().zip(&bound_index.index.keys).filter(|_| !is_inverted)
+        for (key, IndexKey { ty, order, .. }) in
+            bound_index.keys.iter().zip(&bound_index.index.keys).filter(|_| !is_inverted)
         {
             let one = conditions.iter().find_map(|condition| value_in(condition, key, ty));
             if let Some(values) =
@@ -163,14 +166,14 @@ impl IndexPath {
                 continue;
             }
             for condition in conditions {
-                match bound(condition, key, ty) {
+                match ordered_bound(condition, key, ty, order) {
                     Some((op @ (BinaryOp::Greater | BinaryOp::GreaterEqual), value)) => {
                         lower = Some((value, op == BinaryOp::GreaterEqual))
                     }
                     Some((op @ (BinaryOp::Less | BinaryOp::LessEqual), value)) => {
                         upper = Some((value, op == BinaryOp::LessEqual))
                     }
-                    _ if matches!(ty, Type::Text | Type::Varchar(_)) => {
+                    _ if matches!(ty, Type::Text | Type::Varchar(_)) && order.collation.is_none() => {
                         pattern = pattern.or_else(|| pattern_in(condition, key))
                     }
                     _ => {}
@@ -254,11 +257,14 @@ impl IndexPath {
         let is_one = |part: &usize| matches!(self.equal.get(*part), Some(None | Some(KeyValues::One(_))));
         let mut parts = (0..keys.len()).filter(|part| !is_one(part));
         let mut backwards = None;
+        let is_in_order = |expr: &Expr, part: usize| {
+            ordered_operand(expr, &self.bound.index.keys[part].order).is_some_and(|it| same(it, &keys[part]))
+        };
         let is_delivered = |(expr, sort): &&(Expr, SortKey)| {
-            if (0..keys.len()).any(|part| is_one(&part) && same(expr, &keys[part])) {
+            if (0..keys.len()).any(|part| is_one(&part) && (same(expr, &keys[part]) || is_in_order(expr, part))) {
                 return true;
             }
-            let Some(at) = parts.next().filter(|part| same(expr, &keys[*part])) else { return false };
+            let Some(at) = parts.next().filter(|part| is_in_order(expr, *part)) else { return false };
             let part = &self.bound.index.keys[at];
             let is_turned = sort.descending != part.descending;
             let without_nulls = at < self.equal.len() + usize::from(self.not_null)

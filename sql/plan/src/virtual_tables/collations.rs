@@ -1,9 +1,9 @@
-//! `pg_collation`. Every locale has an ICU collation, so only the root collation and those of columns are listed.
+//! `pg_collation`. Every locale has an ICU collation, so only the root collation and those in use are listed.
 
 use std::collections::BTreeSet;
 
-use super::{Definition, Sources, system_table};
-use crate::catalog::{Object, oids};
+use super::{Definition, Sources, system_table, types};
+use crate::catalog::{IndexKey, Object, Table, oids};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&COLLATION];
@@ -21,10 +21,19 @@ pub(super) fn oid(name: &str) -> u32 {
     (hash >> 2) | (1 << 30)
 }
 
+/// The OID of the collation of an index key or a partition key, which may be a column.
+pub(super) fn of_key(table: &Table, key: &IndexKey) -> Value {
+    let of_column = || table.column_by_id(key.column()?).collation.as_deref();
+    Value::Oid(key.order.written.as_deref().or_else(of_column).map_or_else(|| types::collation(&key.ty), oid))
+}
+
 /// OID, name and provider.
 fn collations<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str, &'static str)> {
     let columns = sources.catalog.objects().filter_map(Object::shape).flat_map(|shape| &shape.columns);
-    let used: BTreeSet<&str> = columns.filter_map(|column| column.collation.as_deref()).chain(["und-x-icu"]).collect();
+    let keys = sources.catalog.tables().flat_map(|table| &table.indexes).flat_map(|index| &index.keys);
+    let of_keys = keys.filter_map(|key| key.order.written.as_deref());
+    let used: BTreeSet<&str> =
+        columns.filter_map(|column| column.collation.as_deref()).chain(of_keys).chain(["und-x-icu"]).collect();
     let icu = used.into_iter().filter(|name| !crate::parse::is_byte_order(name));
     BYTE_ORDER.into_iter().chain(icu.map(|name| (oid(name), name, "i"))).collect()
 }
@@ -42,7 +51,7 @@ system_table! {
         "collcollate" "text" = (provider == "c").then_some(name);
         "collctype" "text" = (provider == "c").then_some(name);
         "colliculocale" "text" = name.strip_suffix("-x-icu");
-        "collversion" "text" = Value::Null;
+        "collversion" "text" = (provider == "i").then_some(crate::collation::VERSION);
         "colllocale" "text" = name.strip_suffix("-x-icu");
         "collicurules" "text" = Value::Null;
     }

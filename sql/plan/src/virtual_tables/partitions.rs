@@ -89,7 +89,8 @@ fn partitioned<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'
 
 /// Each part of a partition key as that of a btree index.
 fn as_index_keys(partitioning: &Partitioning) -> impl Iterator<Item = IndexKey> {
-    partitioning.keys.iter().cloned().map(|PartitionKey { source, ty }| IndexKey {
+    partitioning.keys.iter().cloned().map(|PartitionKey { source, ty, order }| IndexKey {
+        order,
         indexed: source,
         ty,
         descending: false,
@@ -123,7 +124,7 @@ system_table! {
         "partclass" "oidvector" =
             vector(Extended::OidVector, as_index_keys(partitioning).map(|it| Value::Oid(server::operator_class(&it))));
         "partcollation" "oidvector" =
-            vector(Extended::OidVector, partitioning.keys.iter().map(|key| Value::Oid(types::collation(&key.ty))));
+            vector(Extended::OidVector, as_index_keys(partitioning).map(|key| super::collations::of_key(table, &key)));
         "partexprs" "text" = expressions(sources, table, partitioning);
     }
 }

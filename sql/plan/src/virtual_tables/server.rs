@@ -38,7 +38,7 @@ system_table! {
         "datname" "name" = database.name.as_str();
         "datdba" "oid" = Value::Oid(database_owner(sources, &database.name, owner.as_deref()));
         "encoding" "int4" = 6;
-        "datlocprovider" "char" = "c";
+        "datlocprovider" "char" = if database.locale.icu.is_some() { "i" } else { "c" };
         "datistemplate" "bool" = database.is_template;
         "datallowconn" "bool" = database.allows_connections;
         "datconnlimit" "int4" = database.connection_limit.map_or(-1, u32::cast_signed);
@@ -47,13 +47,13 @@ system_table! {
         "dattablespace" "oid" = Value::Oid(oids::TABLESPACE);
         "datcollate" "text" = database.locale.collate;
         "datctype" "text" = database.locale.ctype;
-        "daticulocale" "text" = Value::Null;
-        "datcollversion" "text" = Value::Null;
+        "daticulocale" "text" = database.locale.icu.clone();
+        "datcollversion" "text" = database.locale.collation_version;
         "datacl" "text[]" = sources.database_acl(&database.name).map(|acl| {
             Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Database)
         });
         "dathasloginevt" "bool" = false;
-        "datlocale" "text" = Value::Null;
+        "datlocale" "text" = database.locale.icu;
         "daticurules" "text" = Value::Null;
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use super::collations;
 use super::{Definition, Sources, system_table};
 use crate::catalog::{Acl, CatalogType, Column, Extension, Object, SchemaName, Table, TypeDefinition, oids};
 use crate::functions::{SUPPORT_TYPES, io_function, support_function};
@@ -219,7 +220,9 @@ system_table! {
         "typbasetype" "oid" = Value::Oid(row.domain().map_or(0, |(_, value)| declared_type(value).0));
         "typtypmod" "int4" = row.domain().map_or(-1, |(_, value)| declared_type(value).1);
         "typndims" "int4" = i32::from(row.domain().is_some() && row.ty.element().is_some());
-        "typcollation" "oid" = Value::Oid(collation(&row.ty));
+        "typcollation" "oid" = Value::Oid(
+            row.domain().and_then(|(_, value)| value.collation.as_deref()).map_or(collation(&row.ty), collations::oid)
+        );
         "typdefaultbin" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
         "typdefault" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
         "typacl" "text[]" =

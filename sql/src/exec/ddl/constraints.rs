@@ -174,6 +174,7 @@ impl Editor<'_> {
 
     async fn add_primary_key(&mut self, mut table: Table, name: String, columns: &Names) -> Result<(), Error> {
         table.set_primary_key(name, columns)?;
+        self.collate_primary_key(&mut table).await?;
         self.apply_hash_marker(&mut table).await?;
         self.rewrite(table, &[]).await
     }

@@ -80,12 +80,19 @@ impl Editor<'_> {
         let id = self.transaction.new_storage_id().await?;
         let column = |name: &str| table.find_column(name).map(|position| table.columns[position].id);
         let to_store = |text: &str| self.context.binder().to_store(table, Clause::Index, text);
-        let part = |IndexElement { indexed, class, descending, nulls_first }: IndexElement| {
+        let part = |IndexElement { indexed, collation, class, descending, nulls_first }: IndexElement| {
             let indexed = match indexed {
                 Indexed::Column(name) => Indexed::Column(column(&name)?),
                 Indexed::Expression(text) => Indexed::Expression(to_store(&text)?),
             };
-            Ok(IndexKey { indexed, ty: Type::Unknown, descending, nulls_first, class })
+            Ok(IndexKey {
+                indexed,
+                ty: Type::Unknown,
+                descending,
+                nulls_first,
+                class,
+                order: self.written_order(collation)?,
+            })
         };
         let mut index = Index {
             id,
@@ -127,6 +134,13 @@ impl Editor<'_> {
             };
         }
         self.resolve_classes(&mut index)?;
+        let is_ordered =
+            index.method.kind == AccessMethod::Btree && index.role != Role::Exclusion && index.role != Role::Anchor;
+        for part in &mut index.keys {
+            let is_bytewise = part.class.as_ref().is_some_and(|class| class.contains("_pattern_ops"));
+            part.order.collation =
+                self.key_collation(table, &part.indexed, &part.order)?.filter(|_| is_ordered && !is_bytewise);
+        }
         super::exclusions::check_operators(&index)?;
         // The values of these parts are never encoded as keys.
         let is_split =

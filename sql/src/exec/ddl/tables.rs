@@ -192,6 +192,9 @@ impl Editor<'_> {
         let lacking: Vec<usize> = hash.iter().copied().filter(|column| !key.columns.contains(column)).collect();
         if !lacking.is_empty() {
             key.columns.splice(0..0, lacking);
+            if table.indexes.iter().any(|index| index.role == crate::catalog::Role::Primary) {
+                return Ok(());
+            }
             // An anchor that the table has for references to itself is that index already.
             let id = match table.indexes.iter().position(|index| index.role == crate::catalog::Role::Anchor) {
                 Some(anchor) => table.indexes.remove(anchor).id,

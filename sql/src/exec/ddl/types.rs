@@ -57,11 +57,16 @@ impl Editor<'_> {
         admit_key("a primary key", table.key_columns().iter().map(|column| &table.columns[*column].ty))?;
         table.indexes =
             old.indexes.iter().map(|index| self.typed_index(&table, index.clone())).collect::<Result<_, _>>()?;
+        let orders = |table: &Table| {
+            Vec::from_iter(table.indexes.iter().flat_map(|index| &index.keys).map(|key| key.order.clone()))
+        };
+        let keeps_orders = orders(&old) == orders(&table);
         converted.retain(|(at, value)| {
             let (was, new) = (&old.columns[*at], &table.columns[*at]);
             let has_new_domain = new.domain.is_some() && new.domain != was.domain;
             // The results of checks and index expressions may depend on the collation.
             has_new_domain
+                || !keeps_orders
                 || new.collation != was.collation
                 || !(is_cast(value, *at, &new.ty) && widens(&was.ty, &new.ty))
         });
@@ -69,7 +74,8 @@ impl Editor<'_> {
             let (from, to) = (&old.columns[*position].ty, &table.columns[*position].ty);
             // A successor records neither a domain nor a collation.
             let has_domain = old.columns[*position].domain.or(table.columns[*position].domain).is_some();
-            let keeps_collation = old.columns[*position].collation == table.columns[*position].collation;
+            let keeps_collation =
+                keeps_orders && old.columns[*position].collation == table.columns[*position].collation;
             // All integers are alike in keys.
             let keys_stay =
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
@@ -156,7 +162,7 @@ impl Editor<'_> {
             .with_detail(format!("{} depends on column \"{name}\"", self.describe(*user))));
         }
         table.columns[position].domain = *domain;
-        table.columns[position].collation = recorded_collation(collation.as_deref(), ty, self.has_descriptors())?;
+        table.columns[position].collation = self.column_collation(collation.as_deref(), ty, *domain)?;
         (table.columns[position].ty, table.layout[old.columns[position].id]) = (ty.clone(), ty.clone());
         // Under another DateStyle the conversion depends on this session, so it is bound like that of an UPDATE.
         let is_iso = self.context.format.date_output == crate::format::DateStyle::Iso;

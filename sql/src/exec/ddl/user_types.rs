@@ -119,7 +119,7 @@ impl Editor<'_> {
     /// Appends a column with its resolved type, and without its default.
     pub(super) fn append_column(&self, table: &mut Table, definition: &ColumnDefinition) -> Result<(), Error> {
         let (ty, domain) = self.column_type(&definition.ty).map_err(|error| error.located(definition.position))?;
-        let collation = recorded_collation(definition.collation.as_deref(), &ty, self.has_descriptors())?;
+        let collation = self.column_collation(definition.collation.as_deref(), &ty, domain)?;
         table.add_column(&ColumnDefinition { ty, ..definition.clone() })?;
         if let Some(column) = table.columns.last_mut() {
             (column.domain, column.collation) = (domain, collation);

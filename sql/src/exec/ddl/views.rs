@@ -190,7 +190,7 @@ impl Editor<'_> {
         }
         for (at, column) in query.columns.iter().enumerate() {
             let name = create.column_names.get(at).map_or(&column.name, |(name, _)| name).clone();
-            let (ty, collation) = (column.ty.clone(), stored_collation(column)?);
+            let (ty, collation) = (column.ty.clone(), stored_collation(column, &self.context)?);
             let definition = ColumnDefinition { name, position: None, ty, collation, not_null: false, filling: None };
             self.append_column(shape, &definition)?;
             let origin = self.context.catalog.table_by_id(column.table_oid).and_then(|table| {

@@ -15,6 +15,7 @@ use crate::catalog::{
     NewPlacement, Part, PrimaryKey, Reference, Routine, Schema, SchemaName, Sequence, Steps, Successor, Table,
     TypeDefinition, TypeKind,
 };
+use crate::collation::{Collation, KeyOrder};
 use crate::error::Error;
 use crate::parse::ddl::Indexed;
 use crate::types::{EnumLabel, Type};
@@ -417,12 +418,27 @@ fn read_index(stored: messages::Index) -> Result<Index, Error> {
     })
 }
 
+fn order_message(order: &KeyOrder) -> Option<messages::KeyOrder> {
+    let stored = order.collation.as_ref().map(|it| (it.name.to_string(), it.version.to_string()));
+    let (name, version) = stored.unwrap_or_default();
+    (*order != KeyOrder::default()).then(|| messages::KeyOrder { written: order.written.clone(), name, version })
+}
+
+fn read_order(stored: Option<messages::KeyOrder>) -> KeyOrder {
+    let messages::KeyOrder { written, name, version } = stored.unwrap_or_default();
+    KeyOrder {
+        written,
+        collation: (!name.is_empty()).then(|| Collation { name: name.into(), version: version.into() }),
+    }
+}
+
 fn key_message(key: &IndexKey) -> messages::IndexKey {
     messages::IndexKey {
         ty: pack(&key.ty),
         descending: key.descending,
         nulls_first: key.nulls_first,
         class: key.class.clone(),
+        order: order_message(&key.order),
         column: key.column().map_or(0, narrow),
         expression: key.expression().map(str::to_owned),
     }
@@ -434,6 +450,7 @@ fn read_key(stored: messages::IndexKey) -> Result<IndexKey, Error> {
         descending: stored.descending,
         nulls_first: stored.nulls_first,
         class: stored.class,
+        order: read_order(stored.order),
         indexed: stored.expression.map_or(Indexed::Column(stored.column as usize), Indexed::Expression),
     })
 }

@@ -38,7 +38,7 @@ impl PartitionKey {
             return "NULL".to_owned();
         }
         let ty = self.type_in(table);
-        let decoded = key::decode_value(&mut &value.encoded[..], ty).ok().filter(|_| key::is_exact(ty));
+        let decoded = self.order.decode(&mut &value.encoded[..], ty).ok().filter(|_| key::is_exact(ty));
         let text = decoded.map_or_else(|| value.text.clone(), |value| to_text(&value, format));
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
         match ty {
@@ -54,7 +54,7 @@ impl Table {
     /// The text after PARTITION BY; `None` if it is not partitioned. `show` prints a stored expression.
     pub fn partition_key_text(&self, show: &dyn Fn(&str) -> String) -> Option<String> {
         let partitioning = self.partitioning.as_ref()?;
-        let keys = joined(partitioning.keys.iter().map(|key| key.text(self, show)), ", ");
+        let keys = joined(partitioning.keys.iter().map(|key| key.text(self, show) + &key.order.clause()), ", ");
         Some(format!("{} ({keys})", partitioning.strategy.word().to_uppercase()))
     }
 

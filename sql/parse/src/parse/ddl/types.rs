@@ -140,7 +140,7 @@ impl Reader<'_> {
         let attribute = |reader: &mut Self| {
             let (position, name) = (reader.position(), reader.identifier()?);
             let attribute = reader.plain_column(name, position)?;
-            reader.default_collation().map(|()| attribute)
+            Ok(ColumnDefinition { collation: reader.byte_order()?, ..attribute })
         };
         self.optional_list(attribute).map(NewType::Composite)
     }
@@ -170,13 +170,14 @@ impl Reader<'_> {
         Ok(ColumnDefinition { name, position, ty, collation: None, not_null: false, filling: None })
     }
 
-    /// Skips a COLLATE clause that names the byte order, and refuses any other.
-    fn default_collation(&mut self) -> Result<(), Stop> {
-        if self.word("COLLATE") && !matches!(&self.table_name()?.name[..], "C" | "POSIX" | "default") {
+    /// The name in a COLLATE clause, which must be that of the byte order or the default.
+    fn byte_order(&mut self) -> Result<Option<String>, Stop> {
+        let name = self.word("COLLATE").then(|| self.table_name()).transpose()?.map(|name| name.name);
+        if name.as_deref().is_some_and(|name| !matches!(name, "C" | "POSIX" | "default")) {
             let hint = "Set the collation on the column or the expression.";
             return Err(Error::unsupported("a collation in a domain or composite type", hint).into());
         }
-        Ok(())
+        Ok(name)
     }
 
     fn new_domain(&mut self) -> Result<NewType, Stop> {
@@ -184,7 +185,7 @@ impl Reader<'_> {
         let (mut value, mut checks) = (self.plain_column(DOMAIN_VALUE.to_owned(), None)?, Vec::new());
         let mut not_null = None;
         loop {
-            self.default_collation()?;
+            value.collation = self.byte_order()?.or(value.collation);
             let name = self.constraint_name()?;
             if self.sees("NOT") || self.sees("NULL") {
                 let written = self.word("NOT");
@@ -234,7 +235,7 @@ impl Reader<'_> {
     }
 
     fn attribute_change(&mut self) -> Result<AttributeChange, Stop> {
-        let change = if self.words(&["ADD", "ATTRIBUTE"]) {
+        let mut change = if self.words(&["ADD", "ATTRIBUTE"]) {
             let name = self.identifier()?;
             AttributeChange::Add(self.plain_column(name, None)?)
         } else if self.words(&["DROP", "ATTRIBUTE"]) {
@@ -247,8 +248,8 @@ impl Reader<'_> {
         } else {
             return self.unexpected();
         };
-        if !matches!(change, AttributeChange::Drop { .. }) {
-            self.default_collation()?;
+        if let AttributeChange::Add(column) | AttributeChange::SetType(column) = &mut change {
+            column.collation = self.byte_order()?;
         }
         // CASCADE extends the change to typed tables, which do not exist.
         self.cascade();

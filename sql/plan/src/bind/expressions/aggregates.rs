@@ -12,7 +12,7 @@ use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call, text_of_collation_key,
+    FunctionSig, ResolvedAggregate, require_comparable, resolve_aggregate_call, value_of_collation_key,
 };
 use crate::logical::expression::Expr;
 use crate::logical::fold::Fold;
@@ -103,7 +103,10 @@ impl Binder<'_> {
             bound.push(self.expression(&key.expr)?);
         }
         let result_collation = Collation::of_all(&bound);
-        let compares_keys = matches!(name, "min" | "max") && result_collation.icu()?.is_some();
+        let compares_keys = match &bound[..] {
+            [value] if matches!(name, "min" | "max") => self.order_of(&result_collation, &value.ty)?.is_some(),
+            _ => false,
+        };
         if compares_keys {
             bound = bound.into_iter().map(|value| self.sortable(value, &result_collation)).collect::<Result<_, _>>()?;
         }
@@ -160,9 +163,10 @@ impl Binder<'_> {
         // PostgreSQL finds distinct values by sorting, and aggregates that keep their input's order show that.
         if distinct && order_by.is_empty() && (finalizer.is_some() || matches!(name, "string_agg" | "array_agg")) {
             for argument in aggregated() {
-                // DISTINCT promises no order, so arrays and records need not be refused.
-                let collation = if argument.ty.is_string() { argument.collation.clone() } else { Collation::default() };
-                let Typed { expr, ty, .. } = self.sortable(argument, &collation)?;
+                // DISTINCT promises no order, so a record that cannot be collated need not be refused.
+                let collation = argument.collation.clone();
+                let is_refused = argument.ty.is_record() && self.order_of(&collation, &argument.ty).is_err();
+                let Typed { expr, ty, .. } = if is_refused { argument } else { self.sortable(argument, &collation)? };
                 order_by.push((expr, ty, false, false));
             }
         }
@@ -174,7 +178,7 @@ impl Binder<'_> {
             None => None,
         };
         self.operand_collation = result_collation;
-        let finalizer = finalizer.or_else(|| compares_keys.then(text_of_collation_key));
+        let finalizer = finalizer.or_else(|| compares_keys.then(|| value_of_collation_key(&function.result)));
         let finalizer = Finalizer { function: finalizer.map(|finalizer| (finalizer, direct_values)), fold };
         Ok((AggregateCall { function, arguments, distinct, filter, order_by }, finalizer))
     }

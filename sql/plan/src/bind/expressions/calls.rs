@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::collation::{Collation, with_collation};
+use super::collation::{Collation, key_of, value_of_key, with_collation};
 use super::literals::or_empty;
 use super::records::row_items;
 use super::sql_json::has_members;
@@ -15,7 +15,7 @@ use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 use crate::functions::{
     Argument, BinaryOp, Call, IS_JSON, Procedure, ResolvedCall, collated_case_mapping, is_aggregate, resolve_binary,
-    resolve_call, text_of_collation_key,
+    resolve_call,
 };
 use crate::logical::corrections::regex::regex_flags;
 use crate::logical::expression::{Comparison, Expr};
@@ -256,14 +256,17 @@ impl Binder<'_> {
         if let Some(flags) = regex_flags(&function, &arguments) {
             self.set_regex_syntax(&mut arguments[1], &function.arguments[1], flags, name)?;
         }
-        if let Some(collation) = collation.for_column()
+        if let Some(collation) = collation.unless_byte_order()
             && let Some(mapping) = collated_case_mapping(name).filter(|_| function.arguments == [Type::Text])
         {
             return Ok(with_collation(mapping, arguments.remove(0), &collation));
         }
-        if name == "array_sort" && collation.for_column().is_some() {
-            let hint = "Use ARRAY(SELECT e FROM unnest(…) AS e ORDER BY e), or add COLLATE \"C\".";
-            return Err(Error::unsupported("array_sort in an ICU collation", hint));
+        if name == "array_sort"
+            && let Some(order) = self.order_of(&collation, &function.result)?
+        {
+            let ty = function.result.clone();
+            arguments[0] = key_of(std::mem::replace(&mut arguments[0], Expr::Constant(Value::Null)), &ty, &order);
+            return Ok(Typed::new(value_of_key(Expr::Function(Box::new(function), arguments), &ty), ty));
         }
         if matches!(name, "array_append" | "array_prepend") {
             for (argument, ty) in arguments.iter_mut().zip(&function.arguments) {
@@ -418,17 +421,13 @@ impl Binder<'_> {
             ("greatest" | "least", 1..) => {
                 let greatest = name == "greatest";
                 let collation = Collation::of_all(&arguments);
-                if collation.icu()?.is_some() {
-                    let keys = arguments.into_iter().map(|argument| Ok(self.sortable(argument, &collation)?.expr));
-                    let extreme = Expr::Extreme { operands: keys.collect::<Result<_, Error>>()?, greatest };
-                    return Ok(Typed::new(
-                        Expr::Function(Box::new(text_of_collation_key()), vec![extreme]),
-                        Type::Text,
-                    ));
-                }
                 let (operands, ty) = self.alike(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
                 crate::functions::require_comparable(&ty, "a comparison function")?;
-                Ok(Typed::new(Expr::Extreme { operands, greatest }, ty))
+                let Some(order) = self.order_of(&collation, &ty)? else {
+                    return Ok(Typed::new(Expr::Extreme { operands, greatest }, ty));
+                };
+                let operands = operands.into_iter().map(|operand| key_of(operand, &ty, &order)).collect();
+                Ok(Typed::new(value_of_key(Expr::Extreme { operands, greatest }, &ty), ty))
             }
             ("pg_typeof", 1) if matches!(arguments[0], Typed { expr: Expr::Constant(_), ty: Type::Unknown, .. }) => {
                 Ok(Typed::new(Expr::Constant(Value::Oid(Type::Unknown.oid())), Type::Regtype))

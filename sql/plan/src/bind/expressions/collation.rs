@@ -1,8 +1,8 @@
 //! The collation of an expression, and what it changes.
 //!
-//! A collation is known only while binding. As in PostgreSQL, a string takes it from its operands, and COLLATE beats a
-//! column's. Wherever order matters, the binder compares sort keys instead of the strings. The optimizer and the
-//! executors therefore know only byte order.
+//! A collation is known only while binding. As in PostgreSQL, a string takes it from its operands, COLLATE beats a
+//! column's, and a string without one follows the database's default. Wherever order matters, the binder compares sort
+//! keys instead of the strings, so the executor knows only byte order.
 
 use std::sync::Arc;
 
@@ -13,8 +13,10 @@ use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::level::RelationColumn;
 use crate::cast::CastContext;
+use crate::collation::require_icu_collation;
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::functions::{FunctionSig, collation_key, require_icu_collation};
+use crate::functions::{FunctionSig, collation_key, has_collated_strings, value_of_collation_key};
 use crate::logical::expression::Expr;
 use crate::parse::{collation_name, is_byte_order};
 use crate::types::{Category, Type};
@@ -23,6 +25,8 @@ use crate::value::Value;
 const COLLATION_MISMATCH: SqlState = SqlState::new("42P21");
 /// The name of the collation of a result column whose operands disagree. Ordering by it is an error.
 const INDETERMINATE: &str = "";
+const BYTE_ORDER: &str = "C";
+const DEFAULT: &str = "default";
 
 /// The collation of an expression. It is one pointer wide, since a statement may have millions of literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,11 +44,11 @@ struct Derived {
 }
 
 impl Collation {
-    /// That of a column with this ICU collation, or with none.
+    /// That of a column with this collation, or with none.
     pub(crate) fn of_column(name: Option<&Arc<str>>) -> Collation {
         let derived = |name: &Arc<str>| Derived {
             name: name.clone(),
-            is_icu: true,
+            is_icu: !is_byte_order(name),
             is_explicit: false,
             is_of_record: false,
             conflict: None,
@@ -54,7 +58,16 @@ impl Collation {
 
     /// The collation that a result column passes on to a query around it.
     pub(crate) fn for_column(&self) -> Option<Arc<str>> {
-        self.icu().map_or_else(|_| Some(INDETERMINATE.into()), |name| name.cloned())
+        match self.icu() {
+            Ok(None) => self.0.as_ref().filter(|derived| &*derived.name != DEFAULT).map(|_| BYTE_ORDER.into()),
+            Ok(name) => name.cloned(),
+            Err(_) => Some(INDETERMINATE.into()),
+        }
+    }
+
+    /// As [`Collation::for_column`], but `None` for byte order.
+    pub(crate) fn unless_byte_order(&self) -> Option<Arc<str>> {
+        self.for_column().filter(|name| !is_byte_order(name))
     }
 
     /// The collation that a result of type `ty` takes from operands with this one.
@@ -68,7 +81,7 @@ impl Collation {
 
     /// Byte order if `is_bytewise`, or else this collation.
     pub(crate) fn unless(self, is_bytewise: bool) -> Collation {
-        if is_bytewise { Collation::default() } else { self }
+        if is_bytewise { Collation::of_column(Some(&BYTE_ORDER.into())) } else { self }
     }
 
     /// The collation of an expression with both as operands.
@@ -82,6 +95,10 @@ impl Collation {
         if left.is_explicit != right.is_explicit {
             return if left.is_explicit { self.clone() } else { other.clone() };
         }
+        // Released versions let a column's ICU collation win over "C", where PostgreSQL fails.
+        if !left.is_explicit && !(left.is_icu && right.is_icu) {
+            return if left.is_icu { self.clone() } else { other.clone() };
+        }
         let mut names = left.conflict.iter().chain([&right.name]).chain(&right.conflict);
         let conflict = names.find(|name| **name != left.name).cloned();
         Collation(Some(Arc::new(Derived { name: left.name.clone(), conflict, ..**left })))
@@ -92,11 +109,11 @@ impl Collation {
         operands.into_iter().fold(Collation::default(), |merged, operand| merged.merge(&operand.collation))
     }
 
-    /// The name of the ICU collation to use; `None` for byte order.
+    /// The name of its own ICU collation.
     ///
     /// # Errors
     /// 42P21 or 42P22 if the operands disagree.
-    pub(crate) fn icu(&self) -> Result<Option<&Arc<str>>, Error> {
+    fn icu(&self) -> Result<Option<&Arc<str>>, Error> {
         let Some(derived) = &self.0 else { return Ok(None) };
         match &derived.conflict {
             None if &*derived.name != INDETERMINATE => Ok(derived.is_icu.then_some(&derived.name)),
@@ -132,28 +149,25 @@ pub fn icu_collation(name: Option<&str>, ty: &Type) -> Result<Option<Arc<str>>, 
     Ok(Some(name.into()))
 }
 
-/// The collation that the catalog records for a column. Queries ignore `C` and `POSIX`, but a dump must keep them,
-/// because another server's default may differ. They need descriptors.
+/// The collation that the catalog records for a column. Byte order needs descriptors.
 ///
 /// # Errors
 /// As [`icu_collation`].
 pub fn recorded_collation(name: Option<&str>, ty: &Type, has_descriptors: bool) -> Result<Option<Arc<str>>, Error> {
     match name {
         Some(name @ ("C" | "POSIX")) if has_descriptors && is_collatable(ty) => Ok(Some(name.into())),
+        Some(name) if name != DEFAULT && is_byte_order(name) && has_descriptors && is_collatable(ty) => {
+            Ok(Some(BYTE_ORDER.into()))
+        }
         _ => icu_collation(name, ty),
     }
 }
 
-/// The ICU collation of a column in the catalog; `None` for byte order.
-pub(crate) fn of_stored_column(column: &crate::catalog::Column) -> Option<Arc<str>> {
-    column.collation.clone().filter(|name| !is_byte_order(name))
-}
-
-/// The ICU collation of the table column that stores a result column.
+/// The collation of the table column that stores a result column; `None` for the default.
 ///
 /// # Errors
 /// 42P22 if the operands of its expression disagree.
-pub fn stored_collation(column: &Column) -> Result<Option<String>, Error> {
+pub fn stored_collation(column: &Column, context: &dyn EvalContext) -> Result<Option<String>, Error> {
     match column.collation.as_deref().filter(|_| is_collatable(&column.ty)) {
         Some(INDETERMINATE) => {
             let (name, ty) = (&column.name, column.ty.plain_name());
@@ -161,6 +175,7 @@ pub fn stored_collation(column: &Column) -> Result<Option<String>, Error> {
             Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."))
         }
+        Some(BYTE_ORDER) if context.default_collation().is_none() || !has_collated_strings(&column.ty) => Ok(None),
         name => Ok(name.map(str::to_owned)),
     }
 }
@@ -190,6 +205,9 @@ impl Binder<'_> {
         if typed.collation.0.is_none() && operands.0.is_some() {
             typed.collation = operands.passed_to(&typed.ty);
         }
+        if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {
+            typed.collation = Collation::default().unless(true);
+        }
         if typed.collation.0.is_some() {
             let own = if typed.ty.is_record() { typed.collation.of_record_operand() } else { typed.collation.clone() };
             self.operand_collation = self.operand_collation.merge(&own);
@@ -197,14 +215,22 @@ impl Binder<'_> {
         Ok(typed)
     }
 
+    /// Whether the type of a value overrides the default collation: `name`, or a domain in byte order.
+    fn is_bytewise_type(&self, value: &Typed) -> bool {
+        let has_collation =
+            |id| self.catalog.domain_chain(id).any(|it| it.domain_value().is_some_and(|it| it.collation.is_some()));
+        (matches!(value.ty, Type::Name) || value.declaration.domain().is_some_and(has_collation))
+            && self.context.default_collation().is_some()
+    }
+
     /// A field of a record, with its collation. An anonymous record does not tell which of its fields have one.
     pub(crate) fn collated_field(&self, record: &Typed, index: usize) -> Typed {
         let name = match &record.ty {
             Type::User(user) => {
                 let shape = self.catalog.type_by_oid(user.oid).and_then(|found| found.object.shape());
-                shape.and_then(|shape| of_stored_column(shape.columns.get(index)?))
+                shape.and_then(|shape| shape.columns.get(index)?.collation.clone())
             }
-            _ => record.collation.for_column().map(|_| INDETERMINATE.into()),
+            _ => record.collation.unless_byte_order().map(|_| INDETERMINATE.into()),
         };
         let value = field(record, index);
         Typed { collation: Collation::of_column(name.as_ref()).passed_to(&value.ty), ..value }
@@ -222,16 +248,64 @@ impl Binder<'_> {
         Ok(Typed { collation: Collation(is_collatable(&operand.ty).then(|| Arc::new(derived))), ..operand })
     }
 
+    /// The ICU collation that orders values of type `ty` with this collation; `None` for byte order.
+    ///
+    /// # Errors
+    /// 42P21 or 42P22 if operands disagree; 0A000 for a record whose fields may have different collations.
+    pub(crate) fn order_of(&self, collation: &Collation, ty: &Type) -> Result<Option<Arc<str>>, Error> {
+        let (own, is_record) = (collation.icu()?, ty.element().unwrap_or(ty).is_record());
+        let default = || self.context.default_collation().filter(|_| has_collated_strings(ty));
+        match collation.0.as_deref().filter(|derived| &*derived.name != DEFAULT) {
+            None => Ok(default()),
+            Some(_) if is_record && own.is_some() => Err(Error::unsupported(
+                format_args!("ordering values of type {} by an ICU collation", ty.plain_name()),
+                "Order by a text expression, or add COLLATE \"C\".",
+            )),
+            Some(_) if is_record && default().is_some() => Err(Error::unsupported(
+                "ordering records that mix byte order and the default collation",
+                "Order by their fields.",
+            )),
+            Some(_) => Ok(own.filter(|_| is_collatable(ty)).cloned()),
+        }
+    }
+
+    /// The ICU collation that orders the key of an index or a partition, whose definition may have COLLATE.
+    ///
+    /// # Errors
+    /// 42804 for COLLATE on a type without collations; 42P22 if the operands of the key disagree.
+    pub fn order_of_key(&self, key: &Typed, written: Option<&str>) -> Result<Option<Arc<str>>, Error> {
+        match written {
+            Some(DEFAULT) => self.order_of(&Collation::default(), &key.ty),
+            Some(name) => icu_collation(Some(name), &key.ty),
+            None if key.ty.is_record() => Ok(None),
+            None => self.order_of(&key.collation, &key.ty),
+        }
+    }
+
     /// A value whose ordinary order is the order of `value` in a collation.
     pub(crate) fn sortable(&mut self, value: Typed, collation: &Collation) -> Result<Typed, Error> {
-        let Some(name) = collation.icu()? else { return Ok(value) };
-        if !value.ty.is_string() && value.ty != Type::Unknown {
-            return Err(Error::unsupported(
-                format_args!("ordering values of type {} by an ICU collation", value.ty.plain_name()),
-                "Order by a text expression, or add COLLATE \"C\".",
-            ));
-        }
-        let text = self.coerce(value, &Type::Text, CastContext::Implicit)?;
-        Ok(with_collation(collation_key(), text, name))
+        let Some(name) = self.order_of(collation, &value.ty)? else { return Ok(value) };
+        let Typed { expr, ty, .. } = self.settle(value)?;
+        let ty = key_type(&ty);
+        Ok(Typed::new(key_of(expr, &ty, &name), ty))
     }
+}
+
+/// The type of the sort keys of values of type `ty`. They are longer than any limit of that type allows.
+fn key_type(ty: &Type) -> Type {
+    match ty {
+        Type::Varchar(_) | Type::Name => Type::Text,
+        ty if ty.element().unwrap_or(ty).is_record() => ty.clone(),
+        ty => ty.base(),
+    }
+}
+
+/// The sort key of a value of type `ty` in the named collation.
+pub(crate) fn key_of(value: Expr, ty: &Type, collation: &str) -> Expr {
+    with_collation(collation_key(&key_type(ty)), value, collation).expr
+}
+
+/// The value of type `ty` that a sort key was made of.
+pub(crate) fn value_of_key(key: Expr, ty: &Type) -> Expr {
+    Expr::Function(Box::new(value_of_collation_key(ty)), vec![key])
 }

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::calls::is_built_json;
-use super::collation::Collation;
+use super::collation::{Collation, key_of};
 use super::literals::{number, or_empty, text_of};
 use super::records::row_items;
 use crate::bind::binder::{Binder, Typed};
@@ -164,24 +164,15 @@ impl Binder<'_> {
             }
             resolved => resolved?,
         };
-        let collation = left.collation.merge(&right.collation);
-        if is_ordering(op) && collation.icu()?.is_some() {
-            let mut key = |operand: Typed, ty: &Type| {
-                // A literal that is compared as `character` loses its trailing spaces too.
-                let operand = match ty {
-                    Type::Char(_) => Typed::new(self.coerce(operand, ty, CastContext::Implicit)?, ty.clone()),
-                    _ => operand,
-                };
-                self.sortable(operand, &collation)
-            };
-            let (left, right) = (key(left, &function.left)?, key(right, &function.right)?);
-            return self.binary(op, left, right);
-        }
+        let order = self.order_of_comparison(op, [&left, &right], &function.left)?;
         // || takes anything on one side, which is then converted as for storing into text.
         let context = if op == BinaryOp::Concat { CastContext::Assignment } else { CastContext::Implicit };
         let mut left = self.coerce(left, &function.left, context)?;
         let mut right = self.coerce(right, &function.right, context)?;
         self.set_operand_syntax(op, &mut right, &function.right)?;
+        if let Some(order) = order {
+            (left, right) = (key_of(left, &function.left, &order), key_of(right, &function.right, &order));
+        }
         match (op, &function.left, &function.right) {
             (BinaryOp::Concat, Type::Array(_), Type::Array(_)) => {}
             (BinaryOp::Concat, Type::Array(element), _) => left = or_empty(left, element),
@@ -577,6 +568,16 @@ impl Binder<'_> {
         self.quantified_over(op, operand, array, all, false)
     }
 
+    /// The ICU collation in which `op` compares operands as type `ty`.
+    fn order_of_comparison(
+        &self,
+        op: BinaryOp,
+        operands: [&Typed; 2],
+        ty: &Type,
+    ) -> Result<Option<std::sync::Arc<str>>, Error> {
+        if is_ordering(op) { self.order_of(&Collation::of_all(operands), ty) } else { Ok(None) }
+    }
+
     /// `operand op ANY (array)` with both sides bound.
     ///
     /// # Errors
@@ -589,10 +590,6 @@ impl Binder<'_> {
         all: bool,
         negated: bool,
     ) -> Result<Typed, Error> {
-        if is_ordering(op) && operand.collation.merge(&array.collation).icu()?.is_some() {
-            let feature = "an ordering comparison with ANY or ALL in an ICU collation";
-            return Err(Error::unsupported(feature, "Compare with the minimum or maximum instead."));
-        }
         let array = self.vector_as_array(array)?;
         let element = match &array.ty {
             Type::Array(element) => (**element).clone(),
@@ -608,10 +605,14 @@ impl Binder<'_> {
                 "op ANY/ALL (array) requires operator to yield boolean",
             ));
         }
-        let operand = self.coerce(operand, &function.left, CastContext::Implicit)?;
+        let order = self.order_of_comparison(op, [&operand, &array], &function.left)?;
+        let mut operand = self.coerce(operand, &function.left, CastContext::Implicit)?;
         let ty = Type::Array(Box::new(function.right.clone()));
         let mut array = self.coerce(array, &ty, CastContext::Implicit)?;
         self.set_operand_syntax(op, &mut array, &ty)?;
+        if let Some(order) = order {
+            (operand, array) = (key_of(operand, &function.left, &order), key_of(array, &ty, &order));
+        }
         Ok(Typed::new(
             Expr::Quantified(Box::new(Quantified { op: function, operand, array, all, negated })),
             Type::Bool,

@@ -92,7 +92,8 @@ impl Level {
             _ => found.visible_columns().into_iter().map(|n| (n, found.shown_columns()[n].clone())).unzip(),
         };
         let mut items: Vec<Expr> = indexes.into_iter().map(|n| self.value(relation, n, position)).collect();
-        let collation = Collation::of_column(columns.iter().find_map(|column| column.collation.as_ref()));
+        let collations = columns.iter().filter_map(|column| column.collation.as_ref());
+        let collation = Collation::of_column(collations.min_by_key(|name| crate::parse::is_byte_order(name)));
         if self.scalar_functions.contains(&relation) {
             return Typed { collation, ..Typed::new(items.swap_remove(0), columns[0].ty.clone()) };
         }

@@ -6,7 +6,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, TableFactor};
 
 use crate::answer::Column;
 use crate::bind::binder::Binder;
-use crate::bind::expressions::collation::of_stored_column;
+
 use crate::bind::expressions::domains::Declaration;
 use crate::bind::expressions::routine_lookup::FunctionName;
 use crate::bind::level::{Relation, RelationColumn};
@@ -31,7 +31,7 @@ impl Relation {
             name: column.name.clone(),
             ty: column.ty.clone(),
             number: column.number(),
-            collation: of_stored_column(column),
+            collation: column.collation.clone(),
             declaration: Declaration::of(column.domain),
         };
         Relation {

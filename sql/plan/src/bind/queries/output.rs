@@ -7,7 +7,7 @@ use sqlparser::ast::{self, SelectItem};
 use super::untyped::UntypedColumns;
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
-use crate::bind::expressions::collation::Collation;
+use crate::bind::expressions::collation::{Collation, value_of_key};
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
 use crate::bind::name_scope::Clause;
@@ -15,7 +15,9 @@ use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
 use crate::logical::conditions::same;
 use crate::logical::expression::Expr;
+use crate::logical::query::BoundQuery;
 use crate::logical::query::SortKey;
+use crate::logical::relational::Node;
 use crate::parse::{SortOrder, column_name, fold, sort_order};
 use crate::types::Type;
 
@@ -28,6 +30,24 @@ pub(crate) struct Output {
     pub(crate) columns: Vec<Column>,
     /// Which of them have no type of their own, and are taken as text unless a set operation knows better.
     pub(crate) untyped: UntypedColumns,
+    /// The columns that hold sort keys in place of their values.
+    pub(crate) keyed: Vec<usize>,
+}
+
+impl BoundQuery {
+    /// The same query with the sort keys in these columns turned back into values.
+    pub(super) fn with_values_of_keys(self, keyed: &[usize]) -> BoundQuery {
+        if keyed.is_empty() {
+            return self;
+        }
+        let columns = self.columns.clone();
+        let value = |(place, Column { ty, .. }): (usize, &Column)| match keyed.contains(&place) {
+            true => (value_of_key(Expr::Column(place), ty), ty.clone()),
+            false => (Expr::Column(place), ty.clone()),
+        };
+        let output = columns.iter().enumerate().map(value).collect();
+        BoundQuery::of_node(Node::Project { input: Box::new(self.into_node()), output }, columns)
+    }
 }
 
 impl Output {
@@ -167,7 +187,8 @@ impl Binder<'_> {
         Ok(items)
     }
 
-    /// Makes each key that has an ICU collation refer to a hidden column with its sort key.
+    /// Makes each key that has an ICU collation refer to a hidden column with its sort key. A volatile expression must
+    /// run once, so its sort key takes its place.
     pub(crate) fn collated_keys(
         &mut self,
         items: Vec<(SortKey, Collation)>,
@@ -175,13 +196,16 @@ impl Binder<'_> {
     ) -> Result<Vec<SortKey>, Error> {
         let mut keys = Vec::with_capacity(items.len());
         for (mut key, collation) in items {
-            if collation.icu()?.is_some() {
+            if !output.keyed.contains(&key.place) && self.order_of(&collation, &output.types[key.place])?.is_some() {
                 let value = Typed::new(output.exprs[key.place].clone(), output.types[key.place].clone());
-                if value.expr.is_volatile() {
-                    let feature = "ordering a volatile expression by an ICU collation";
-                    return Err(Error::unsupported(feature, "Compute the value in a subquery in FROM."));
+                let is_volatile = value.expr.is_volatile() || value.expr.must_await();
+                let sortable = self.sortable(value, &collation)?;
+                if is_volatile {
+                    (output.exprs[key.place], output.types[key.place]) = (sortable.expr, sortable.ty);
+                    output.keyed.push(key.place);
+                } else {
+                    key.place = output.place(sortable);
                 }
-                key.place = output.place(self.sortable(value, &collation)?);
             }
             keys.push(key);
         }

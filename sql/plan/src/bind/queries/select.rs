@@ -38,7 +38,10 @@ impl Binder<'_> {
 
     fn query_body(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         match &*query.body {
-            SetExpr::Select(select) => self.select(query, select),
+            SetExpr::Select(select) => {
+                let mut keyed = Vec::new();
+                self.select(query, select, &mut keyed).map(|plan| plan.with_values_of_keys(&keyed))
+            }
             SetExpr::Values(values) => self.values(query, values),
             SetExpr::Query(inner) => {
                 if query.order_by.is_none()
@@ -79,7 +82,13 @@ impl Binder<'_> {
         }
     }
 
-    fn select(&mut self, query: &ast::Query, select: &ast::Select) -> Result<BoundQuery, Error> {
+    /// `keyed` gets the columns that the result has as sort keys.
+    fn select(
+        &mut self,
+        query: &ast::Query,
+        select: &ast::Select,
+        keyed: &mut Vec<usize>,
+    ) -> Result<BoundQuery, Error> {
         self.level = Level::new(None, Clause::From);
         for clause in &query.locks {
             match crate::parse::split_lock_clause(clause).1 {
@@ -138,6 +147,7 @@ impl Binder<'_> {
             output.types.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
         }
         let order_by = self.collated_keys(order_by, &mut output)?;
+        keyed.extend(output.keyed.iter().filter(|place| **place < visible));
         let keys = self.group_keys(select, &output)?;
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &order_by)?;
@@ -172,7 +182,7 @@ impl Binder<'_> {
             || filter.iter().chain(&having).chain(&output.exprs).any(Expr::is_relational);
         let locked = if relational { self.rows_to_lock(&locks, &sources, &mut output)? } else { Vec::new() };
         let lock = locks.first().map(|(_, lock)| *lock);
-        let Output { exprs: output, mut types, columns, untyped } = output;
+        let Output { exprs: output, mut types, columns, untyped, .. } = output;
         self.untyped = untyped;
         if self.level.void && grouping.is_none() && lock.is_none() {
             return Ok(BoundQuery::without_rows(columns.into()));

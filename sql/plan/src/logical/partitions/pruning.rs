@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use super::{Child, PartitionTree};
-use crate::catalog::{BoundValue, Partitioning, range_end};
+use crate::catalog::{BoundValue, PartitionKey, Partitioning, range_end};
+use crate::collation::KeyOrder;
 use crate::functions::BinaryOp;
-use crate::logical::conditions::{KeyValues, bound, one_of, same};
+use crate::logical::conditions::{KeyValues, one_of, ordered_bound, same};
 use crate::logical::expression::{Expr, Scope};
 use crate::parse::ddl::{PartitionBound, PartitionStrategy};
 use crate::types::Type;
@@ -56,8 +57,8 @@ impl Interval {
         Interval::new(&[], &after(BoundValue::NULL))
     }
 
-    fn of_comparison(op: BinaryOp, value: &Value) -> Option<Interval> {
-        let encoded = BoundValue::encode(value).ok()?;
+    fn of_comparison(op: BinaryOp, value: &Value, order: &KeyOrder) -> Option<Interval> {
+        let encoded = BoundValue::encode(value, order).ok()?;
         Some(match op {
             BinaryOp::Equal => Interval { end: after(&encoded), start: encoded, point: Some(value.clone()) },
             BinaryOp::Less => Interval::new(&[], &encoded),
@@ -81,16 +82,16 @@ impl Interval {
 
 impl Restriction {
     /// The usable part of a condition. `keys` has each part of the key that the rows of the scan contain.
-    fn of(condition: &Expr, keys: &[Option<(Expr, &Type)>]) -> Restriction {
-        let on_part = |(at, key): (usize, &Option<(Expr, &Type)>)| {
-            let (key, ty) = key.as_ref()?;
+    fn of(condition: &Expr, keys: &[Option<(Expr, &Type, &KeyOrder)>]) -> Restriction {
+        let on_part = |(at, key): (usize, &Option<(Expr, &Type, &KeyOrder)>)| {
+            let (key, ty, order) = key.as_ref()?;
             let truth = |value| Restriction::Compare(at, BinaryOp::Equal, Expr::boolean(value));
             match condition {
                 Expr::IsNull { operand, negated: false } if same(operand, key) => Some(Restriction::IsNull(at)),
                 Expr::IsNull { operand, negated: true } if same(operand, key) => Some(Restriction::IsNotNull(at)),
                 Expr::Not(operand) if same(operand, key) => Some(truth(false)),
                 _ if same(condition, key) => Some(truth(true)),
-                _ => (bound(condition, key, ty).map(|(op, value)| Restriction::Compare(at, op, value)))
+                _ => (ordered_bound(condition, key, ty, order).map(|(op, value)| Restriction::Compare(at, op, value)))
                     .or_else(|| Some(Restriction::Among(at, one_of(condition, key, ty)?))),
             }
         };
@@ -102,8 +103,8 @@ impl Restriction {
     }
 
     /// The regions that contain all keys which meet it. `known` gives the value of an expression if it can.
-    fn regions(&self, width: usize, known: &dyn Fn(&Expr) -> Option<Value>) -> Vec<Region> {
-        let everything = || vec![Interval::everything(); width];
+    fn regions(&self, keys: &[PartitionKey], known: &dyn Fn(&Expr) -> Option<Value>) -> Vec<Region> {
+        let everything = || vec![Interval::everything(); keys.len()];
         let with = |at: usize, interval: Option<Interval>| {
             let mut region = everything();
             region[at] = interval.unwrap_or_else(|| Interval::new(&[], BoundValue::NULL));
@@ -111,9 +112,11 @@ impl Restriction {
         };
         let compared = |at: usize, op: BinaryOp, values: Option<Vec<Value>>| match values {
             None => vec![with(at, None)],
-            Some(values) => {
-                values.iter().filter(|it| !it.is_null()).map(|it| with(at, Interval::of_comparison(op, it))).collect()
-            }
+            Some(values) => values
+                .iter()
+                .filter(|it| !it.is_null())
+                .map(|it| with(at, Interval::of_comparison(op, it, &keys[at].order)))
+                .collect(),
         };
         match self {
             Restriction::Compare(at, op, value) => compared(*at, *op, known(value).map(|value| vec![value])),
@@ -127,11 +130,13 @@ impl Restriction {
             Restriction::Among(at, list) => {
                 compared(*at, BinaryOp::Equal, list.expressions().iter().map(known).collect())
             }
-            Restriction::IsNull(at) => vec![with(*at, Interval::of_comparison(BinaryOp::Equal, &Value::Null))],
+            Restriction::IsNull(at) => {
+                vec![with(*at, Interval::of_comparison(BinaryOp::Equal, &Value::Null, &keys[*at].order))]
+            }
             Restriction::IsNotNull(at) => vec![with(*at, None)],
-            Restriction::Any(parts) => parts.iter().flat_map(|part| part.regions(width, known)).collect(),
+            Restriction::Any(parts) => parts.iter().flat_map(|part| part.regions(keys, known)).collect(),
             Restriction::All(parts) => parts.iter().fold(vec![everything()], |regions, part| {
-                let others = part.regions(width, known);
+                let others = part.regions(keys, known);
                 if regions.len().min(others.len()) > 1 && regions.len() * others.len() > REGIONS_MAX {
                     return regions;
                 }
@@ -205,8 +210,9 @@ impl Pruning {
             Some(part)
         };
         let restrictions = tree.nodes.iter().map(|node| {
-            let types = node.key.partitioning.keys.iter().map(|key| key.type_in(&node.key.table));
-            let keys = Vec::from_iter(node.key.parts.iter().zip(types).map(|(part, ty)| Some((placed(part)?, ty))));
+            let keys = node.key.parts.iter().zip(&node.key.partitioning.keys);
+            let keys =
+                Vec::from_iter(keys.map(|(part, key)| Some((placed(part)?, key.type_in(&node.key.table), &key.order))));
             Restriction::All(conditions.iter().map(|condition| Restriction::of(condition, &keys)).collect())
         });
         Pruning { restrictions: restrictions.collect(), tree }
@@ -235,7 +241,7 @@ impl Pruning {
         while let Some(index) = pending.pop() {
             let node = &self.tree.nodes[index];
             let mut is_kept = vec![false; node.children.len()];
-            for region in self.restrictions[index].regions(node.key.parts.len(), known) {
+            for region in self.restrictions[index].regions(&node.key.partitioning.keys, known) {
                 mark(&node.key.partitioning, &region, &mut is_kept);
             }
             for (child, _) in node.children.iter().zip(is_kept).filter(|(_, is_kept)| *is_kept) {

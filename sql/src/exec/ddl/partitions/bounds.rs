@@ -63,7 +63,10 @@ impl Editor<'_> {
                 return Err(invalid_definition("cannot use generated column in partition key")
                     .with_detail(format!("Column \"{}\" is a generated column.", column.name)));
             }
-            if column.collation.is_some() && strategy == PartitionStrategy::Range {
+            if column.collation.as_deref().is_some_and(|name| !crate::parse::is_byte_order(name))
+                && strategy == PartitionStrategy::Range
+                && self.context.database.default_collation().is_none()
+            {
                 let hint = "Declare the column without COLLATE. Ranges of text are in byte order.";
                 return Err(Error::unsupported("range partitioning by a column with an ICU collation", hint));
             }
@@ -75,7 +78,15 @@ impl Editor<'_> {
             let hint = "Use an integer, text, bytea, uuid, boolean, date or timestamp key.";
             return Err(Error::unsupported(format_args!("hash partitioning by type {ty}"), hint));
         }
-        Ok(PartitionKey { source, ty })
+        let mut order = self.written_order(key.collation.clone())?;
+        if strategy == PartitionStrategy::Range {
+            order.collation = self.key_collation(table, &source, &order)?;
+            if order.collation.is_none() && self.is_collated(table, &source, &order)? {
+                let feature = format!("range partitioning by type {ty} in an ICU collation");
+                return Err(Error::unsupported(feature, "Use text, or add COLLATE \"C\" to the key."));
+            }
+        }
+        Ok(PartitionKey { source, ty, order })
     }
 
     /// The bound for the new partition `name`, if it suits the key of `parent` and overlaps no other.
@@ -160,7 +171,10 @@ impl Editor<'_> {
         let name = key.text(parent, &str::to_owned);
         let expr = self.context.binder().default_expression(text, &name, key.type_in(parent))?;
         let value = without_transaction(&expr, &self.context).await?;
-        Ok(BoundValue { encoded: BoundValue::encode(&value)?, text: to_text(&value, &FormatSettings::default()) })
+        Ok(BoundValue {
+            encoded: BoundValue::encode(&value, &key.order)?,
+            text: to_text(&value, &FormatSettings::default()),
+        })
     }
 }
 

@@ -383,7 +383,11 @@ impl Editor<'_> {
         if index.role == Role::Primary {
             let names = key_names(parent, index).into_iter().map(|name| (name.to_owned(), None)).collect();
             child.set_primary_key(self.made_up_name(&child, &[], "pkey"), &names)?;
-            let id = oids::index(child.id);
+            if !index.is_of_rows() {
+                self.collate_primary_key(&mut child).await?;
+            }
+            let id =
+                child.indexes.iter().find(|own| own.role == Role::Primary).map_or(oids::index(child.id), |own| own.id);
             return self.rewrite(child, &[]).await.map(|()| id);
         }
         let id = self.transaction.new_storage_id().await?;

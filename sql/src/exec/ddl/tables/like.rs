@@ -105,6 +105,7 @@ impl Editor<'_> {
                 Indexed::Column(column) => Indexed::Column(name_of(*column).0),
                 Indexed::Expression(text) => Indexed::Expression(self.as_written(text)),
             },
+            collation: key.order.written.clone(),
             class: key.class.clone(),
             descending: key.descending,
             nulls_first: key.nulls_first,

@@ -4,10 +4,11 @@ use std::sync::{Arc, Mutex};
 
 use super::super::NestedStatement;
 use crate::catalog::{Routine, SignatureType, no_schema};
+use crate::collation::require_icu_collation;
 use crate::context::{EvalContext as _, RoutineCall};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
-use crate::functions::{require_icu_collation, routine_signature};
+use crate::functions::routine_signature;
 use crate::parse::ddl::{self, PseudoType, RoutineBody};
 use crate::parse::plpgsql::{
     self, Parameter, Program, RoutineKind, Signature, Slot, TypeClass, Variable, VariableConflict, VariableType,
@@ -227,7 +228,7 @@ impl Compiled {
                 error.with_context(format!("compilation of PL/pgSQL function \"{name}\" near line {line}"))
             };
             let ty = variable_type(variable, &declared, context).map_err(near)?;
-            check_collation(variable, &ty).map_err(near)?;
+            check_collation(variable, &ty, context.database.default_collation().is_some()).map_err(near)?;
             declared.push(ty);
         }
         let setting = |name| context.settings.get(name).unwrap_or_default();
@@ -336,15 +337,19 @@ fn relation_type(parts: &[String], context: &StatementContext) -> Result<Type, E
     }
 }
 
-/// Variables compare in byte order, so no other collation can be declared.
-fn check_collation(variable: &Variable, declared: &Declared) -> Result<(), Error> {
+/// Variables compare in the default collation, so no other can be declared.
+fn check_collation(variable: &Variable, declared: &Declared, has_icu_default: bool) -> Result<(), Error> {
     let Some(name) = variable.collation.last() else { return Ok(()) };
     if !declared.ty.element().unwrap_or(&declared.ty).is_string() {
         let message = format!("collations are not supported by type {}", declared.ty.plain_name());
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
     }
-    if is_byte_order(name) {
+    if name == "default" || (is_byte_order(name) && !has_icu_default) {
         return Ok(());
+    }
+    if is_byte_order(name) {
+        let hint = "Write COLLATE in the expressions that use it.";
+        return Err(Error::unsupported("a variable in byte order under a default collation", hint));
     }
     require_icu_collation(name)?;
     Err(Error::unsupported("a variable with an ICU collation", "Write COLLATE in the expressions that use it."))

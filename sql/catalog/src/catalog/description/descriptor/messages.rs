@@ -264,6 +264,19 @@ pub(super) struct IndexKey {
     pub nulls_first: bool,
     #[prost(string, optional, tag = "6")]
     pub class: Option<String>,
+    #[prost(message, optional, tag = "29")]
+    pub order: Option<KeyOrder>,
+}
+
+/// The collation of a key part. An empty name is byte order.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct KeyOrder {
+    #[prost(string, optional, tag = "1")]
+    pub written: Option<String>,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(string, tag = "3")]
+    pub version: String,
 }
 
 /// A check constraint.

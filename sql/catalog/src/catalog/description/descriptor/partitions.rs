@@ -1,6 +1,6 @@
 //! The messages for the partition key, the partitions and the parent of a table.
 
-use super::{damaged, narrow, pack, read_all, unpack};
+use super::{damaged, messages, narrow, order_message, pack, read_all, read_order, unpack};
 use crate::catalog::{BoundValue, Partition, PartitionKey, PartitionParent, Partitioning};
 use crate::error::Error;
 use crate::parse::ddl::{Indexed, PartitionBound, PartitionStrategy, RangeLimit};
@@ -26,6 +26,8 @@ struct KeyMessage {
     expression: Option<String>,
     #[prost(bytes = "vec", tag = "3")]
     ty: Vec<u8>,
+    #[prost(message, optional, tag = "29")]
+    order: Option<messages::KeyOrder>,
 }
 
 /// The default partition has no field but `table`.
@@ -66,8 +68,15 @@ pub(super) struct ParentMessage {
 
 pub(super) fn partitioning_message(partitioning: &Partitioning) -> PartitioningMessage {
     let key = |key: &PartitionKey| match &key.source {
-        Indexed::Column(id) => KeyMessage { column: narrow(*id), expression: None, ty: pack(&key.ty) },
-        Indexed::Expression(text) => KeyMessage { column: 0, expression: Some(text.clone()), ty: pack(&key.ty) },
+        Indexed::Column(id) => {
+            KeyMessage { column: narrow(*id), expression: None, ty: pack(&key.ty), order: order_message(&key.order) }
+        }
+        Indexed::Expression(text) => KeyMessage {
+            column: 0,
+            expression: Some(text.clone()),
+            ty: pack(&key.ty),
+            order: order_message(&key.order),
+        },
     };
     PartitioningMessage {
         strategy: STRATEGIES.iter().take_while(|known| **known != partitioning.strategy).count() as u32,
@@ -101,7 +110,7 @@ pub(super) fn read_partitioning(stored: PartitioningMessage) -> Result<Partition
         strategy: *strategy.ok_or_else(|| damaged("the partitioning strategy is unknown"))?,
         keys: read_all(stored.keys, |key| {
             let source = key.expression.map_or(Indexed::Column(key.column as usize), Indexed::Expression);
-            Ok(PartitionKey { source, ty: unpack(&key.ty)? })
+            Ok(PartitionKey { source, ty: unpack(&key.ty)?, order: read_order(key.order) })
         })?,
         partitions: stored.partitions.into_iter().map(read_partition).collect(),
     })
@@ -147,7 +156,10 @@ mod tests {
 
     #[test]
     fn every_kind_of_bound_survives_the_descriptor() {
-        let value = |value: Value| BoundValue { encoded: BoundValue::encode(&value).unwrap(), text: "x".to_owned() };
+        let value = |value: Value| BoundValue {
+            encoded: BoundValue::encode(&value, &Default::default()).unwrap(),
+            text: "x".to_owned(),
+        };
         let bounds = [
             PartitionBound::List(vec![value(Value::Int32(1)), value(Value::Null)]),
             PartitionBound::Range {
@@ -163,7 +175,11 @@ mod tests {
             table.parent = Some(PartitionParent { table: 5, inherited: vec![(8, 6), (10, 9)] });
             table.partitioning = Some(Arc::new(Partitioning {
                 strategy,
-                keys: keys.iter().cloned().map(|source| PartitionKey { source, ty: Type::Int32 }).collect(),
+                keys: keys
+                    .iter()
+                    .cloned()
+                    .map(|source| PartitionKey { source, ty: Type::Int32, order: Default::default() })
+                    .collect(),
                 partitions: (20..).zip(bounds.clone()).map(|(table, bound)| Partition { table, bound }).collect(),
             }));
             let description = Description::Table(table);

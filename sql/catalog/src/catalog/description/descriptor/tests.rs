@@ -41,6 +41,7 @@ fn acl(rng: &mut StdRng) -> Acl {
 
 fn index(rng: &mut StdRng) -> Index {
     let key = IndexKey {
+        order: Default::default(),
         indexed: optional_text(rng).map_or(Indexed::Column(1), Indexed::Expression),
         ty: Type::Numeric(Some((10, -2))),
         descending: rng.random(),

@@ -1,0 +1,90 @@
+//! The collations of columns, and of the keys of indexes and range partitions.
+//!
+//! In a database with a default collation, a key follows the collation of its column or expression. In any other it is
+//! in byte order unless its definition has COLLATE. Rows are always stored in the byte order of their primary key, so a
+//! collated primary key has an index of its own.
+
+use std::sync::Arc;
+
+use quorate_levels::Feature;
+
+use super::Editor;
+use crate::bind::expressions::collation::recorded_collation;
+use crate::bind::name_scope::Clause;
+use crate::catalog::{Index, Role, Table};
+use crate::collation::{Collation, KeyOrder, require_icu_collation};
+use crate::error::Error;
+use crate::keywords::quote_ident;
+use crate::parse::ddl::Indexed;
+use crate::parse::is_byte_order;
+use crate::types::Type;
+
+impl Editor<'_> {
+    /// The collation to record for a column: the one that is written, or else that of its domain.
+    pub(super) fn column_collation(
+        &self,
+        written: Option<&str>,
+        ty: &Type,
+        domain: Option<u32>,
+    ) -> Result<Option<Arc<str>>, Error> {
+        let of_domain = || self.context.catalog.domain_chain(domain?).next()?.domain_value()?.collation.as_deref();
+        recorded_collation(written.or_else(of_domain), ty, self.has_descriptors())
+    }
+
+    /// The order of a key whose definition has this COLLATE clause, before its collation is resolved.
+    pub(super) fn written_order(&self, name: Option<String>) -> Result<KeyOrder, Error> {
+        if let Some(name) = name.as_deref().filter(|name| !is_byte_order(name)) {
+            require_icu_collation(name)?;
+            self.require_level(Feature::Collations.level(), "an ICU collation in a key")?;
+        }
+        let has_effect = |name: &String| !is_byte_order(name) || self.context.database.default_collation().is_some();
+        Ok(KeyOrder { written: name.filter(has_effect), collation: None })
+    }
+
+    /// The ICU collation that orders the values of a key, with their type.
+    fn collation_of(
+        &self,
+        table: &Table,
+        key: &Indexed<usize>,
+        order: &KeyOrder,
+    ) -> Result<Option<(Arc<str>, Type)>, Error> {
+        if order.written.is_none() && self.context.database.default_collation().is_none() {
+            return Ok(None);
+        }
+        let text = match key {
+            Indexed::Column(id) => quote_ident(&table.column_by_id(*id).name),
+            Indexed::Expression(text) => text.clone(),
+        };
+        let mut binder = self.context.binder().over(table, Clause::Index);
+        let value = binder.stored(&text).and_then(|value| binder.settle(value))?;
+        Ok(binder.order_of_key(&value, order.written.as_deref())?.map(|name| (name, value.ty)))
+    }
+
+    /// Whether queries order the values of a key by an ICU collation.
+    pub(super) fn is_collated(&self, table: &Table, key: &Indexed<usize>, order: &KeyOrder) -> Result<bool, Error> {
+        Ok(self.collation_of(table, key, order)?.is_some())
+    }
+
+    /// The collation in which a key is stored; `None` for byte order. Only `text` and `varchar` can have one.
+    pub(super) fn key_collation(
+        &self,
+        table: &Table,
+        key: &Indexed<usize>,
+        order: &KeyOrder,
+    ) -> Result<Option<Collation>, Error> {
+        let found = self.collation_of(table, key, order)?.filter(|(_, ty)| matches!(ty, Type::Text | Type::Varchar(_)));
+        Ok(found.map(|(name, _)| Collation::current(name)))
+    }
+
+    /// Gives a new primary key an index if it is collated. The caller must rewrite the table.
+    pub(super) async fn collate_primary_key(&mut self, table: &mut Table) -> Result<(), Error> {
+        let is_needed = self.context.database.default_collation().is_some();
+        let Some(of_rows) = table.row_index().filter(|_| is_needed) else { return Ok(()) };
+        let index = self.typed_index(table, of_rows)?;
+        if index.keys.iter().any(|part| part.order.collation.is_some()) {
+            let id = self.transaction.new_storage_id().await?;
+            table.indexes.insert(0, Index { id, storage_id: id, ..index });
+        }
+        Ok(())
+    }
+}
