@@ -260,7 +260,7 @@ pub(crate) async fn run(
     staging: &mut Staging,
 ) -> Result<Findings, Error> {
     let (mut findings, mut refused) = (Findings::default(), BTreeSet::new());
-    let (mut session, has_ctype) = staging.create(&source.ctype).await?;
+    let (mut session, locale) = staging.create(&source.wanted_locale()).await?;
     let (early, late) = plan.steps.split_at(plan.steps.partition_point(|step| step.phase < Phase::AfterRows));
     try_steps(early, &mut session, &mut findings, &mut refused).await?;
     if !args.no_row_check {
@@ -314,19 +314,8 @@ pub(crate) async fn run(
             format!("move them to bytea columns with lo_get; or leave them out with {}", skip_option(LARGE_OBJECTS));
         findings.refuse(LARGE_OBJECTS.to_owned(), "large objects are not copied".to_owned(), remedy);
     }
-    if let Some(collation) = &source.linguistic_collation {
-        findings.warnings.push(format!(
-            "the source sorts text by the collation {collation}, but Quorate sorts by bytes, so \"Z\" comes before \
-             \"a\". Add an ICU collation to the columns or queries whose order matters."
-        ));
-    }
+    findings.warnings.extend(source.locale.warnings(&locale));
     findings.warnings.extend(tsvector_warnings(args, plan, source).await?);
-    if !has_ctype {
-        findings.warnings.push(format!(
-            "LC_CTYPE {} is not available, so upper, lower and ILIKE will follow Unicode's default rules.",
-            source.ctype
-        ));
-    }
     Ok(findings)
 }
 

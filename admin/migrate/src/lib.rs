@@ -10,6 +10,7 @@
 mod check;
 mod dump;
 mod load;
+mod locale;
 mod plan;
 mod retry;
 mod rows;
@@ -50,6 +51,9 @@ pub struct Args {
     /// Do not scan the source's tables for rows that Quorate would refuse
     #[arg(long)]
     pub no_row_check: bool,
+    /// Sort text by bytes in the new database, whatever the source's collation
+    #[arg(long)]
+    pub byte_order: bool,
     /// The number of tables to copy or index at a time
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub jobs: u8,
@@ -165,6 +169,7 @@ fn endpoints(args: &Args) -> Result<(Target, Target), Error> {
 async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
     staging.prepare(args.check).await?;
     let mut source = Source::open(from).await?;
+    source.keeps_collation = !args.byte_order;
     if args.accept_recomputed {
         source.tables.iter_mut().for_each(|table| table.generated_columns.clear());
     }
@@ -204,14 +209,14 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
 
 /// Completes the staging database, and returns the numbers of its tables and rows.
 async fn fill(load: &Load<'_>, mut source: Source, staging: &mut Staging) -> Result<(usize, u64), Error> {
-    let fingerprint = load.plan.fingerprint(staging.name(), &source.ctype);
+    let fingerprint = load.plan.fingerprint(staging.name(), &source.wanted_locale().options());
     let mut leftover = staging.resume(fingerprint).await?;
     let (mut target, resumed, counts) = loop {
         let (mut target, resumed) = if let Some((target, progress)) = leftover.take() {
             (target, Some(progress))
         } else {
             say("Creating the schema");
-            let (mut target, _) = staging.create(&source.ctype).await?;
+            let (mut target, _) = staging.create(&source.wanted_locale()).await?;
             load.apply(Phase::BeforeRows, &mut target, false).await?;
             staging.record(&mut target, fingerprint, Progress::Loading).await?;
             (target, None)

@@ -177,9 +177,9 @@ impl Plan {
     }
 
     /// Equal for two runs that create the same schema. `database` is the run's own name for it.
-    pub(crate) fn fingerprint(&self, database: &str, ctype: &str) -> u128 {
+    pub(crate) fn fingerprint(&self, database: &str, locale: &str) -> u128 {
         let steps = self.steps.iter().map(|step| format!("\0{:?} {}", step.phase, step.sql.replace(database, "")));
-        xxh3_128((ctype.to_owned() + &String::from_iter(steps)).as_bytes())
+        xxh3_128((locale.to_owned() + &String::from_iter(steps)).as_bytes())
     }
 
     /// Moves index builds to their own phase. `roots` maps the OID of each table to that of its topmost parent.

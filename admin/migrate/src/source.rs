@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_shell::wire::Target;
 
 use crate::Error;
+use crate::locale::{Collation, Locale};
 use crate::session::{Session, literal};
 use crate::settings::Settings;
 
@@ -96,9 +97,9 @@ pub(crate) struct Source {
     pub(crate) snapshot: String,
     pub(crate) major_version: u32,
     pub(crate) name: String,
-    pub(crate) ctype: String,
-    /// The default collation, unless it sorts by bytes.
-    pub(crate) linguistic_collation: Option<String>,
+    pub(crate) locale: Locale,
+    /// The new database is to sort as this one does.
+    pub(crate) keeps_collation: bool,
     pub(crate) has_standard_strings: bool,
     pub(crate) settings: Settings,
     /// The result of [`REVOKED_FROM_OWNERS`].
@@ -111,6 +112,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    /// The locale that the new database should have.
+    pub(crate) fn wanted_locale(&self) -> Locale {
+        Locale { collation: self.locale.collation.clone().filter(|_| self.keeps_collation), ..self.locale.clone() }
+    }
+
     /// Opens another session that reads `snapshot`. The session holds no locks yet.
     pub(crate) async fn join(from: &Target, snapshot: &str) -> Result<Session, Error> {
         let mut session = Session::open(from, SIDE).await?;
@@ -144,9 +150,11 @@ impl Source {
         // The catalog's columns for locales differ between versions, so the order itself is tested.
         let database = "SELECT datname, datctype,
                 coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', datcollate::text),
+                coalesce(to_jsonb(d) ->> 'datlocprovider', 'c'),
                 'B'::text < 'a'::text AND 'a c'::text < 'ab'::text, EXISTS (SELECT FROM pg_largeobject_metadata)
             FROM pg_database d WHERE datname = current_database()";
-        let [name, ctype, collation, sorts_by_bytes, has_large_objects] = session.row(database).await?;
+        let [name, ctype, collation, provider, sorts_by_bytes, has_large_objects] = session.row(database).await?;
+        let collation = if provider == "i" { Collation::Icu(collation) } else { Collation::System(collation) };
         Ok(Source {
             tables: read_tables(&mut session).await?,
             roots: session.rows(ROOTS).await?.into_iter().map(|[table, root]| (table, root)).collect(),
@@ -156,8 +164,8 @@ impl Source {
             snapshot,
             major_version,
             name,
-            ctype,
-            linguistic_collation: (sorts_by_bytes != "t").then_some(collation),
+            locale: Locale { ctype: Some(ctype), collation: (sorts_by_bytes != "t").then_some(collation) },
+            keeps_collation: true,
             has_standard_strings: standard_strings == "on",
             settings,
             has_large_objects: has_large_objects == "t",

@@ -13,6 +13,7 @@ use quorate_shell::wire::Target;
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::locale::Locale;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier, literal};
 use crate::{Error, say};
@@ -204,19 +205,26 @@ impl Staging {
         task.await.map_err(|error| Error::Invalid(error.to_string()))?
     }
 
-    /// Creates the database and connects to it. Also returns whether the target accepted `ctype`.
-    pub(crate) async fn create(&mut self, ctype: &str) -> Result<(Session, bool), Error> {
+    /// Creates the database and connects to it. Also returns the closest locale that the target accepted.
+    pub(crate) async fn create(&mut self, wanted: &Locale) -> Result<(Session, Locale), Error> {
         self.may_exist = true;
         let create = format!("CREATE DATABASE {} TEMPLATE template0", identifier(&self.name));
-        let has_ctype = match self.create_uninterrupted(format!("{create} LC_CTYPE {}", literal(ctype))).await {
-            Err(error) if matches!(error.code(), Some("0A000" | "42809" | "22023")) => {
-                self.create_uninterrupted(create).await.map(|()| false)
+        let mut choices = wanted.choices().into_iter().peekable();
+        let mut chosen = Locale { ctype: None, collation: None };
+        while let Some(locale) = choices.next() {
+            match self.create_uninterrupted(create.clone() + &locale.options()).await {
+                Err(error)
+                    if choices.peek().is_some()
+                        && matches!(error.code(), Some("0A000" | "42704" | "42809" | "22023")) => {}
+                created => {
+                    chosen = created.map(|()| locale)?;
+                    break;
+                }
             }
-            result => result.map(|()| true),
-        }?;
+        }
         let mut session = self.connect().await?;
         session.apply_settings().await?;
-        Ok((session, has_ctype))
+        Ok((session, chosen))
     }
 
     /// Drops the database, unless it was published.

@@ -46,6 +46,29 @@ async fn await_only(grid: &Grid, expected: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_default_collation_holds_at_all_gateways_and_in_copies() {
+    let grid = Grid::start().await;
+    let mut admin = grid.session(1);
+    for (options, code) in [
+        ("LOCALE_PROVIDER icu", "22023"),
+        ("ICU_LOCALE 'sv'", "42P17"),
+        ("LOCALE_PROVIDER icu ICU_LOCALE 'no such'", "42704"),
+    ] {
+        assert_eq!(admin.refused(&format!("CREATE DATABASE bad {options}")).await, code, "{options}");
+    }
+    admin.batch("CREATE DATABASE sv LOCALE 'sv_SE.UTF-8'").await.unwrap();
+    let schema = "CREATE TABLE t (word text PRIMARY KEY); INSERT INTO t VALUES ('Zoo'), ('äng'), ('apa'), ('Bil')";
+    connect(&grid, "sv", 2).batch(schema).await.unwrap();
+    assert_eq!(admin.refused("CREATE DATABASE bad TEMPLATE sv LOCALE_PROVIDER icu ICU_LOCALE 'de'").await, "22023");
+    admin.batch("CREATE DATABASE copy TEMPLATE sv").await.unwrap();
+    let page = "SELECT string_agg(word, ' ') FROM (SELECT word FROM t WHERE word > 'b' ORDER BY word LIMIT 3) s";
+    assert_eq!(value(&grid, "copy", 3, page).await, "Bil Zoo äng");
+    let versions = "SELECT count(datcollversion) FROM pg_database";
+    assert_eq!(value(&grid, "copy", 1, versions).await, "2");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL's client programs"]
 async fn a_database_is_created_renamed_and_dropped_at_all_gateways() {
     let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;

@@ -149,7 +149,10 @@ async fn one_check_names_every_refused_object_and_row() {
         "lacking() can be created, but uses the function table_to_xmlschema, which",
         "Objects that Quorate would refuse: 6.",
     ];
-    expect_run(migrate_from(&source, "shop", &grid).arg("--check"), 3, &expected).await;
+    expect_run(migrate_from(&source, "shop", &grid).args(["--check", "--byte-order"]), 3, &expected).await;
+    let in_its_collation =
+        expect_run(migrate_from(&source, "shop", &grid).arg("--check"), 3, &["would refuse: 4."]).await;
+    assert!(!in_its_collation.contains("collation"), "{in_its_collation}");
 
     let schema = "CREATE FUNCTION differing(n int) RETURNS bool IMMUTABLE LANGUAGE plpgsql
             AS 'BEGIN RETURN n = 7 AND current_database() <> ''demo''; END';

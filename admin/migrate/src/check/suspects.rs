@@ -149,7 +149,7 @@ pub(super) async fn run(
     target: &mut Session,
     findings: &mut Findings,
 ) -> Result<(), Error> {
-    let (session, sorts_by_bytes) = (&mut source.session, source.linguistic_collation.is_none());
+    let (session, sorts_by_bytes) = (&mut source.session, source.locale.collation.is_none());
     session.query("SAVEPOINT suspects").await?;
     for table in source.tables.iter().filter(|table| plan.creates(&table.oid) && !table.hides_rows) {
         let found = match find(session, table, sorts_by_bytes).await {

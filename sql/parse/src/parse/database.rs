@@ -360,7 +360,7 @@ mod tests {
             ("encoding 99", "42704"),
             ("encoding 'LATIN1'", "0A000"),
             ("lc_ctype 'xx'", "42809"),
-            ("locale 'en_US.UTF-8'", "0A000"),
+            ("locale 'en_US'", "42809"),
             ("lc_ctype 'tr_TR.utf8'", "0A000"),
             ("tablespace fast", "42704"),
             ("tablespace pg_global", "22023"),
@@ -369,7 +369,7 @@ mod tests {
             ("connection limit 'a'", "42601"),
             ("is_template 7", "42601"),
             ("locale_provider foo", "42P17"),
-            ("locale_provider icu", "0A000"),
+            ("icu_rules '&a < b'", "0A000"),
         ] {
             let error = action(&format!("create database d {options}")).expect_err(options);
             assert_eq!(error.code.to_string(), code, "{options}");
