@@ -51,6 +51,10 @@ impl From<&Column> for RelationColumn {
     }
 }
 
+/// A subquery refers to an aggregate of a query around it as to the column at this place plus the aggregate's number,
+/// until that query's grouping is bound.
+pub(crate) const OUTER_AGGREGATES: usize = usize::MAX / 2;
+
 /// An item of FROM.
 #[derive(Clone, Debug)]
 pub struct Relation {

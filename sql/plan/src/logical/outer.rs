@@ -170,6 +170,22 @@ impl Expr {
         });
     }
 
+    /// The inverse of [`Expr::push_out`], for an expression without subqueries that refers to no nearer row.
+    pub(crate) fn pull_out(&mut self, levels: usize) {
+        self.rewrite(&mut |part| match part {
+            Expr::Outer { levels: of, place } if *of == levels => Some(Expr::Column(*place)),
+            Expr::Outer { levels: of, place } => Some(Expr::Outer { levels: of - levels, place: *place }),
+            _ => None,
+        });
+    }
+
+    /// How far out the nearest row is that it refers to; 0 for the row at hand.
+    pub(crate) fn nearest_row(&self) -> Option<usize> {
+        let mut found = Vec::new();
+        self.collect_references(1, &mut found);
+        if self.columns().is_empty() { found.into_iter().map(|(levels, _)| levels).min() } else { Some(0) }
+    }
+
     /// The columns of the row at hand that it uses, those that its subqueries refer to included.
     pub fn columns(&self) -> Vec<usize> {
         let mut found = Vec::new();

@@ -8,6 +8,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use super::collation::Collation;
 use super::routine_lookup::FunctionName;
 use crate::bind::binder::{Binder, Typed};
+use crate::bind::level::OUTER_AGGREGATES;
 use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
@@ -55,19 +56,36 @@ impl Binder<'_> {
         function: &ast::Function,
         defined: Option<&FunctionName>,
     ) -> Result<Typed, Error> {
-        self.level.scope.clause.admit_aggregate()?;
-        let (call, finalizer) =
-            self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function, defined))?;
+        let admitted = self.level.scope.clause.admit_aggregate();
+        let bound = self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function, defined));
         // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
-        if call.parts().any(Expr::refers_out) && call.parts().all(|part| part.columns().is_empty()) {
-            return Err(Error::unsupported(
-                "an aggregate over columns of an outer query only",
-                "Compute the aggregate in a subquery in FROM.",
-            ));
+        let levels = bound.as_ref().ok().and_then(|(call, _)| call.parts().filter_map(Expr::nearest_row).min());
+        let Some(levels) = levels.filter(|levels| *levels > 0) else {
+            admitted?;
+            let (call, finalizer) = bound?;
+            let ty = call.function.result.clone();
+            self.level.aggregates.push(call);
+            return Ok(finalizer.apply(Typed::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)));
+        };
+        let (call, finalizer) = bound?;
+        Ok(finalizer.apply(self.outer_aggregate(call, levels)?))
+    }
+
+    /// Adds a call to the query that is `levels` further out, and refers to its result.
+    fn outer_aggregate(&mut self, mut call: AggregateCall, levels: usize) -> Result<Typed, Error> {
+        if call.parts().any(Expr::has_subquery) {
+            let feature = "a correlated subquery in an aggregate over columns of an outer query only";
+            return Err(Error::unsupported(feature, "Compute the aggregate in a subquery in FROM."));
         }
-        let ty = call.function.result.clone();
-        self.level.aggregates.push(call);
-        Ok(finalizer.apply(Typed::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)))
+        call.expressions(&mut |expr| expr.pull_out(levels));
+        if call.parts().flat_map(Expr::columns).any(|place| place >= OUTER_AGGREGATES) {
+            Clause::Aggregate.admit_aggregate()?;
+        }
+        let (at, ty) = (self.outer.len() - levels, call.function.result.clone());
+        let owner = &mut self.outer[at];
+        owner.scope.clause.admit_aggregate()?;
+        owner.aggregates.push(call);
+        Ok(Typed::new(Expr::Outer { levels, place: OUTER_AGGREGATES + owner.aggregates.len() - 1 }, ty))
     }
 
     pub(crate) fn aggregate_call(

@@ -5,6 +5,7 @@ use sqlparser::ast;
 use super::output::Output;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::level::Level;
+use crate::bind::level::OUTER_AGGREGATES;
 use crate::bind::name_scope::Clause;
 use crate::error::{Error, SqlState};
 use crate::logical::conditions::same;
@@ -145,7 +146,7 @@ impl Binder<'_> {
             aggregated |= matches!(part, Expr::Aggregate(_));
             windowed |= matches!(part, Expr::Window(_));
         });
-        if aggregated {
+        if aggregated || key.expr.columns().iter().any(|place| *place >= OUTER_AGGREGATES) {
             let error = Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in GROUP BY");
             return Err(self.locate(error, expr));
         }
@@ -232,6 +233,7 @@ impl Binder<'_> {
             elements.iter_mut().for_each(|(expr, _)| change(expr));
         };
         each(&mut |expr| {
+            expr.map_columns(&mut |place| place.checked_sub(OUTER_AGGREGATES).map_or(place, |n| count + n));
             expr.rewrite(&mut |part| match part {
                 Expr::Aggregate(n) => Some(Expr::Column(count + n)),
                 // Without grouping sets every key is always grouped by.
@@ -345,6 +347,9 @@ impl Above<'_> {
 
     /// The key that a column of the source is, or becomes if it is determined by others.
     fn key_of(&mut self, place: usize) -> usize {
+        if place >= OUTER_AGGREGATES {
+            return place;
+        }
         let column = Expr::Column(place);
         if let Some(key) = self.keys.find(&column) {
             return key;
