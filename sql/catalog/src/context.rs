@@ -17,6 +17,7 @@ use crate::format::FormatSettings;
 use crate::settings::DEFAULT_SEARCH_PATH;
 use crate::types::Type;
 use crate::value::Value;
+use quorate_sql_types::extended::xid::Xid;
 
 /// What is asked of a sequence, which is named by its OID.
 #[derive(Clone, Copy, Debug)]
@@ -135,6 +136,18 @@ pub trait EvalContext: Send + Sync {
     /// As [`EvalContext::rights`].
     fn search_path(&self) -> Result<SearchPath<'_>, Error> {
         Ok(SearchPath { setting: DEFAULT_SEARCH_PATH, rights: self.rights()? })
+    }
+    /// The version of the rows that the transaction writes; `None` outside a session.
+    fn written_xmin(&self) -> Option<Xid> {
+        None
+    }
+    /// The key of the row of this table that a cursor is positioned on.
+    ///
+    /// # Errors
+    /// 34000 if there is no such cursor, 24000 if it is on no such row.
+    fn cursor_key(&self, cursor: &str, table: &crate::catalog::Table) -> Result<Arc<[u8]>, Error> {
+        let _ = (cursor, table);
+        Err(Error::unsupported("WHERE CURRENT OF in this place", ""))
     }
     /// The transaction's values of `ctid`; `None` outside a session.
     fn row_identifiers(&self) -> Option<&std::sync::Mutex<crate::row_identifiers::RowIdentifiers>> {

@@ -70,6 +70,7 @@ pub use column_name::column_name;
 pub use compat::{ALL_FIELDS, is_variadic_marker, split_lock_clause};
 pub use coordination::{LockTables, Maintenance, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
+pub use cursor::current_of;
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
@@ -339,6 +340,7 @@ impl From<Error> for Stop {
 /// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
 fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     cte_clauses::rewrite(tokens);
+    cursor::rewrite(tokens);
     json_members::rewrite(tokens);
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);

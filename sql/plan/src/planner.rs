@@ -41,11 +41,18 @@ fn build(
         let plan = build(&inner, catalog, context, parameters, pasts, literal_format, scope)?;
         return Ok(plan.explained(explain.options, began.elapsed(), context));
     }
-    let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
-    (binder.pasts, binder.literal_format) = (pasts, literal_format);
-    binder.variables = scope.map(|scope| scope.variables);
-    binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
-    let command = binder.command(parsed)?;
+    let bind = |reads_xmin| {
+        let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
+        (binder.pasts, binder.literal_format, binder.reads_xmin) = (pasts, literal_format, reads_xmin);
+        binder.variables = scope.map(|scope| scope.variables);
+        binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
+        binder.command(parsed).map(|command| (binder, command))
+    };
+    let (mut binder, mut command) = bind(false)?;
+    // The row keys that were bound before the first `xmin` have to be taken out of row addresses.
+    if binder.reads_xmin {
+        (binder, command) = bind(true)?;
+    }
     if binder.has_retyped_parameters {
         let declared = declared_types(binder.parameters, &binder.parameter_domains);
         return build(parsed, catalog, context, &declared, pasts, literal_format, scope);
@@ -94,6 +101,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         stamp: binder.catalog.stamp(),
         shows_catalog: binder.shows_catalog,
         reads_literals_at_run: binder.literal_format.is_none(),
+        reads_xmin: binder.reads_xmin,
         needs: binder.needs,
         statistics: used_statistics,
     })

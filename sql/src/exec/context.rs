@@ -1,7 +1,7 @@
 //! What functions may ask of the session while a statement runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use quorate_levels::Feature;
@@ -37,6 +37,8 @@ use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::{EnumLabel, Type};
 use crate::value::Value;
 use crate::virtual_tables::{self, Progress, Resolved, Selection, VirtualTable};
+use quorate_sql_catalog::row_identifiers::next_xmin;
+use quorate_sql_types::extended::xid::Xid;
 
 /// The session as one statement sees it. Cheap to make: it shares what it can.
 #[derive(Clone)]
@@ -76,6 +78,8 @@ pub(crate) struct Remembered {
     pub work_memory: usize,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
+    /// The version of the rows that the transaction writes; zero until it needs one.
+    xmin: AtomicU32,
     /// False while the following fields are empty, so that most transactions need not lock them.
     has_transaction_state: AtomicBool,
     row_identifiers: Mutex<RowIdentifiers>,
@@ -97,6 +101,7 @@ impl Remembered {
             work_memory,
             cursor_space: OnceLock::new(),
             has_temporary: AtomicBool::new(false),
+            xmin: AtomicU32::new(0),
             has_transaction_state: AtomicBool::new(false),
             row_identifiers: Mutex::default(),
             deferred,
@@ -138,6 +143,7 @@ impl Remembered {
         self.numbers.forget_epochs();
         self.coordination.restore(Mark::default());
         self.routines.forget_transaction();
+        self.xmin.store(0, Ordering::Relaxed);
         if !self.has_transaction_state.load(Ordering::Relaxed) {
             return;
         }
@@ -300,6 +306,21 @@ impl EvalContext for StatementContext {
             }
         }
         Ok(SearchPath { setting, rights: self.rights()? })
+    }
+
+    fn written_xmin(&self) -> Option<Xid> {
+        Some(Xid(match self.remembered.xmin.load(Ordering::Relaxed) {
+            0 => {
+                let xmin = next_xmin();
+                self.remembered.xmin.store(xmin, Ordering::Relaxed);
+                xmin
+            }
+            xmin => xmin,
+        }))
+    }
+
+    fn cursor_key(&self, cursor: &str, table: &crate::catalog::Table) -> Result<Arc<[u8]>, Error> {
+        self.remembered.routines.cursor_key(cursor, table, &self.catalog)
     }
 
     fn row_identifiers(&self) -> Option<&Mutex<RowIdentifiers>> {

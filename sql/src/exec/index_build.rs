@@ -241,7 +241,7 @@ async fn add_entries(
             entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
         }
         if let Some(twins) = &target.twins {
-            let (record, row) = twin(twins, (&found.key, &found.row), context)?;
+            let (record, row) = twin(twins, (&found.key, &found.row), Some(found.xmin), context)?;
             for bound in &twins.target.indexes {
                 entries.extend(bound.entries(&twins.target.table, &scope, &record.key, &row)?);
             }

@@ -306,5 +306,6 @@ fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<Found, 
             _ => Err(Error::internal("an index was taken to have a column")),
         }
     };
-    Ok(Found { placement: Placement::AllSlots, row: access.columns.iter().map(value).collect::<Result<_, _>>()?, key })
+    let row = access.columns.iter().map(value).collect::<Result<_, _>>()?;
+    Ok(Found::of_row(Placement::AllSlots, key, row))
 }

@@ -1,6 +1,8 @@
 //! Locks that are no part of reading one table: on rows that a query has found, and on whole tables.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -26,6 +28,14 @@ pub(super) fn key_of_seen(table: &Table, row: &[Value], row_key: Option<&Value>)
     }
 }
 
+/// The part of a query's row that [`lock_seen`] compares: the `columns` of a table, and the version at `xmin`.
+pub(super) fn seen_row(row: &[Value], columns: Range<usize>, xmin: Option<usize>) -> Cow<'_, [Value]> {
+    match xmin {
+        Some(place) => row[columns].iter().chain([&row[place]]).cloned().collect(),
+        None => Cow::Borrowed(&row[columns]),
+    }
+}
+
 /// Locks whole rows that a query has seen, and says of each whether it is still there.
 ///
 /// What a query has made of a row cannot be made again of a newer one, so then it is 40001, and the statement is repeated with the locks that it
@@ -47,7 +57,12 @@ pub(super) async fn lock_seen(
     wanted.sort_unstable_by(|a, b| a.1.cmp(&b.1));
     wanted.dedup();
     let locked = read_rows(access, &wanted, ReadMode::Lock(lock), storage).await?;
-    let newest: HashMap<Bytes, Row> = locked.into_iter().map(|Found { key, row, .. }| (key, row)).collect();
+    let has_xmin = seen.first().is_some_and(|row| row.len() > access.columns.len());
+    let keyed = |Found { key, mut row, xmin, .. }| {
+        row.extend(has_xmin.then(|| Value::of(xmin)));
+        (key, row)
+    };
+    let newest: HashMap<Bytes, Row> = locked.into_iter().map(keyed).collect();
     // At the other levels the transaction has seen to it that they are the same.
     let may_differ = run.context.settings.isolation() == Isolation::ReadCommitted;
     // To SQL 1.0 equals 1.00, and a day 24 hours.
@@ -91,7 +106,9 @@ impl RowLocker {
         let mut rows: Vec<Row> = self.waiting.by_ref().take(wanted).collect();
         for table in &plan.tables {
             let (access, end) = (&table.access, table.place + table.access.columns.len());
-            let seen: Vec<&[Value]> = rows.iter().map(|row| &row[table.place..end]).collect();
+            let xmin = run.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
+            let seen = Vec::from_iter(rows.iter().map(|row| seen_row(row, table.place..end, xmin)));
+            let seen = Vec::from_iter(seen.iter().map(|row| &**row));
             let key = |row: &Row| key_of_seen(&access.table, &row[table.place..end], row.get(end));
             let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
             let mut is_there = lock_seen(access, table.lock, &keys, &seen, run, storage).await?.into_iter();

@@ -23,7 +23,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-pub(crate) use cursors::CursorMove;
+pub(crate) use cursors::{CursorMove, DeclaredCursor, Position};
 pub(crate) use invocation::Invocation;
 pub(crate) use nested::{Executed, NestedRows, NestedStatement};
 pub(crate) use no_tables::NoTables;

@@ -22,6 +22,7 @@ use super::is_identical;
 use super::row_limits;
 use super::source::{Found, KEYS_AT_ONCE};
 use crate::catalog::{Check, Index, Role, Table, show_values};
+use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::logical::expression::{Expr, Scope};
@@ -29,6 +30,7 @@ use crate::logical::target::{BoundIndex, Record, Target, Twins};
 use crate::statistics::TableUse;
 use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
+use quorate_sql_types::extended::xid::Xid;
 
 /// Rows that are looked up and written in one go.
 const CHUNK_ROWS: u64 = 500;
@@ -189,7 +191,7 @@ impl RowWriter {
         let loses_referenced_key = self.obligations.note(table, before, new)?;
         let (fate, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
-                let value = encode(&target, &old.key, new, context)?;
+                let value = encode(&target, (&old.key, new), None, context)?;
                 (
                     Fate::Updated,
                     Some(Record { placement: old.placement, key: old.key.clone(), value, exclusive: false }),
@@ -287,8 +289,8 @@ impl RowWriter {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // A row that cannot be converted has no twin.
-        let before = old.and_then(|old| twin(twins, (&old.key, &old.row), context).ok());
-        let after = new.map(|new| twin(twins, new, context)).transpose()?;
+        let before = old.and_then(|old| twin(twins, (&old.key, &old.row), None, context).ok());
+        let after = new.map(|new| twin(twins, new, None, context)).transpose()?;
         if let (Fate::Moved, Some((record, _))) = (fate, &before) {
             transaction.put(record.placement, record.key.clone(), None, false).await?;
         }
@@ -494,8 +496,13 @@ async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut d
     transaction.put(entry.placement, entry.key, None, false).await
 }
 
-/// The twin of a row, as it is stored and whole.
-pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementContext) -> Result<(Record, Row), Error> {
+/// The twin of a row, as it is stored and whole. `xmin` is the row's version unless the transaction has written it.
+pub(super) fn twin(
+    twins: &Twins,
+    (key, old): Keyed<'_>,
+    xmin: Option<Xid>,
+    context: &StatementContext,
+) -> Result<(Record, Row), Error> {
     let (table, scope, mut row) = (&twins.target.table, Scope::of(context), old.to_vec());
     if let Some((column, value)) = &twins.conversion {
         twins.semantics.apply(|| {
@@ -507,7 +514,7 @@ pub(super) fn twin(twins: &Twins, (key, old): Keyed<'_>, context: &StatementCont
     Ok((
         Record {
             placement: Placement::of_key(table, &key)?,
-            value: encode(&twins.target, &key, &row, context)?,
+            value: encode(&twins.target, (&key, &row), xmin, context)?,
             key,
             exclusive: false,
         },
@@ -540,7 +547,7 @@ fn new_row(
     key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
     Ok(Record {
         placement: Placement::of_key(table, &key)?,
-        value: encode(target, &key, row, context)?,
+        value: encode(target, (&key, row), None, context)?,
         key,
         exclusive: table.primary_key.is_some(),
     })
@@ -604,19 +611,25 @@ fn violation(table: &Table, check: &Check, row: &[Value]) -> Error {
     failing(table.violation(SqlState::CHECK_VIOLATION, &check.name, message), row)
 }
 
-/// What is stored under `key`.
-fn encode(target: &Target, key: &[u8], row: &[Value], context: &StatementContext) -> Result<Bytes, Error> {
-    let Target { table, codec, .. } = target;
+/// The stored form of a row. Without `xmin`, it gets the transaction's version.
+fn encode(
+    target: &Target,
+    (key, row): Keyed<'_>,
+    xmin: Option<Xid>,
+    context: &StatementContext,
+) -> Result<Bytes, Error> {
+    let (Target { table, codec, .. }, level) = (target, context.database.feature_level());
+    let xmin = if level >= Feature::RowVersions.level() { xmin.or_else(|| context.written_xmin()) } else { None };
     let encoded = if table.layout.len() == table.columns.len() {
-        codec.encode(row)?
+        codec.encode_version(row, xmin)?
     } else {
         // Dropped columns keep their places in stored rows.
         let mut whole = vec![Value::Null; table.layout.len()];
         for (column, value) in table.columns.iter().zip(row) {
             whole[column.id] = value.clone();
         }
-        codec.encode(&whole)?
+        codec.encode_version(&whole, xmin)?
     };
-    row_limits::check(table, row, key.len() + encoded.len(), context.database.feature_level())?;
+    row_limits::check(table, row, key.len() + encoded.len() - xmin.map_or(0, |_| size_of::<Xid>()), level)?;
     Ok(encoded)
 }

@@ -15,6 +15,7 @@ pub(super) use super::reader::KEYS_AT_ONCE;
 use super::reader::RangeReader;
 use super::{BATCH_ROWS, Frame, Reader, SelectStream, StatementContext};
 use crate::error::{Error, SqlState};
+use crate::functions::row_address;
 use crate::key;
 use crate::logical::conditions::KeyValues;
 use crate::logical::expression::Expr;
@@ -23,10 +24,12 @@ use crate::physical::access::{Access, Path, RangePath};
 use crate::physical::select::{SelectPlan, Source};
 use crate::physical::statement::Body;
 use crate::physical::system_lookup::SystemLookup;
+use crate::row::xmin_of;
 use crate::statistics::TableUse;
 use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
+use quorate_sql_types::extended::xid::Xid;
 
 /// Most keys that IN lists may multiply to.
 pub(super) const KEYS_MAX: usize = 100_000;
@@ -37,21 +40,32 @@ pub(super) struct Found {
     pub(super) placement: Placement,
     pub(super) key: Bytes,
     pub(super) row: Row,
+    /// Its version, if it comes from a stored row.
+    pub(super) xmin: Xid,
 }
 
 impl Found {
+    /// A row whose version is not needed.
+    pub(super) fn of_row(placement: Placement, key: Bytes, row: Row) -> Found {
+        Found { placement, key, row, xmin: Xid::FROZEN }
+    }
+
+    pub(super) fn of_stored(access: &Access, placement: Placement, key: Bytes, value: &[u8]) -> Result<Found, Error> {
+        Ok(Found { placement, key, row: decode(access, value)?, xmin: xmin_of(value) })
+    }
+
     pub(super) fn new(access: &Access, stored: StoredRow) -> Result<Found, Error> {
-        Ok(Found {
-            placement: Placement::of_key(&access.table, &stored.key)?,
-            row: decode(access, &stored.value)?,
-            key: stored.key,
-        })
+        Found::of_stored(access, Placement::of_key(&access.table, &stored.key)?, stored.key, &stored.value)
     }
 
     /// The row as a query sees it.
     pub(super) fn into_row(mut self, access: &Access) -> Row {
         if access.with_key {
-            self.row.push(Value::Bytes(self.key[..].into()));
+            self.row.push(if access.with_xmin {
+                row_address(&self.key, self.xmin)
+            } else {
+                Value::Bytes(self.key[..].into())
+            });
         }
         self.row
     }
@@ -401,7 +415,7 @@ impl TableReader {
                     } else {
                         Placement::AllSlots
                     };
-                    found.push(Found { placement, row: decode(access, &stored.value)?, key: stored.key });
+                    found.push(Found::of_stored(access, placement, stored.key, &stored.value)?);
                 }
                 if run.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
                     // Pages may come from memory without a wait; let interrupts be seen.
@@ -474,7 +488,7 @@ pub(super) async fn read_rows(
         let values = storage.get(chunk, mode).await?;
         for ((placement, key), value) in chunk.iter().zip(values) {
             if let Some(value) = value {
-                found.push(Found { placement: *placement, key: key.clone(), row: decode(access, &value)? });
+                found.push(Found::of_stored(access, *placement, key.clone(), &value)?);
             }
         }
     }

@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::collected::Collected;
 use super::integrity::Obligations;
+use super::locking::seen_row;
 use super::locking::{key_of_seen, lock_seen};
 use super::partition_writer::PartitionWriter;
 use super::parts::is_self_modified;
@@ -604,7 +605,7 @@ async fn change_spooled(
         for (done, (key, row)) in (1usize..).zip(rows) {
             check_interrupt()?;
             let new = changes.new_row(plan, &row, transaction).await?;
-            let old = Found { placement: Placement::of_key(&plan.access.table, &key)?, key, row };
+            let old = Found::of_row(Placement::of_key(&plan.access.table, &key)?, key, row);
             changes.make(Some(old), new, Row::new(), transaction).await?;
             if done.is_multiple_of(BATCH_ROWS) {
                 yield_now().await;
@@ -635,7 +636,7 @@ async fn change_view_rows(
             check_interrupt()?;
             let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
-            let old = Found { placement: Placement::AllSlots, key: Bytes::new(), row };
+            let old = Found::of_row(Placement::AllSlots, Bytes::new(), row);
             changes.make(Some(old), new, beside, transaction).await?;
         }
         yield_now().await;
@@ -689,7 +690,10 @@ async fn change_collected(
     let (parts, mut are_there) = (found.into_parts()?, Vec::new());
     for part in &parts {
         let rows = part.rows()?;
-        let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
+        let xmin = |row: &Row| row.len() - 1 - usize::from(table.needs_row_key());
+        let seen =
+            Vec::from_iter(rows.iter().map(|row| seen_row(row, 0..width, run.plan.reads_xmin.then(|| xmin(row)))));
+        let seen = Vec::from_iter(seen.iter().map(|row| &**row));
         let keys = rows.iter().map(key_of).collect::<Result<Vec<_>, _>>()?;
         let storage = &mut Reader::Direct(transaction);
         let lock = RowLock::for_change(!plan.is_update());

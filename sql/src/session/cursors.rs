@@ -5,8 +5,8 @@
 //! spooled before the commit. If the disk is full (53100), the cursor stays as it was. After an error of its query, a
 //! cursor can only be closed.
 //!
-//! The rows of a FOR UPDATE or FOR SHARE cursor carry the keys of their stored rows behind the visible columns, until
-//! they are fetched. A row that the transaction has changed by then is skipped.
+//! Rows carry the keys of their stored rows behind the visible columns until they are fetched, for WHERE CURRENT OF. A
+//! FOR UPDATE or FOR SHARE cursor skips a row that the transaction has changed by then.
 
 use std::sync::Arc;
 
@@ -17,9 +17,11 @@ use super::streams::{Execution, RowStream};
 use super::transaction::Block;
 use crate::answer::{Column, CommandTag};
 use crate::error::{Error, SqlState};
+use crate::exec::routines::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
 use crate::value::{Row, Value};
+use sqlparser::ast::{Query, SetExpr};
 
 /// Cursors of one session.
 const CURSORS_MAX: usize = 1000;
@@ -35,8 +37,10 @@ pub(super) struct Cursor {
     outlived: bool,
     /// An error has ended its query.
     failed: bool,
-    /// Keeps routines from opening a cursor with the same name.
-    _name: Arc<str>,
+    /// Its query has a locking clause.
+    locks: bool,
+    /// Keeps routines from opening a cursor with the same name, and tells statements its position.
+    shared: Arc<DeclaredCursor>,
 }
 
 impl Session {
@@ -62,7 +66,7 @@ impl Session {
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
         let mut query = compiled.of(declare.query.clone());
-        query.with_locked_keys = true;
+        query.with_row_keys = true;
         let query = Arc::new(query);
         let ends = end == End::Commit && self.block == Block::None;
         // The only statement of its transaction is a query like others: of one moment, and repeated after a lost race.
@@ -87,7 +91,8 @@ impl Session {
                 hold,
                 outlived: alone,
                 failed: false,
-                _name: self.remembered.routines.reserve_cursor_name(&declare.name),
+                locks: matches!(&*declare.query, Statement::Query(query) if has_locks(query)),
+                shared: self.remembered.routines.reserve_cursor_name(&declare.name),
             },
         );
         if ends && !alone {
@@ -135,10 +140,23 @@ impl Session {
     /// The next rows of a cursor.
     pub(super) async fn cursor_rows(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         loop {
-            let Some(mut rows) = self.rows_with_keys(name, max_rows).await? else { return Ok(None) };
+            let rows = self.rows_with_keys(name, max_rows).await?;
             let cursor = self.cursors.get(name).ok_or_else(|| missing(name))?;
+            let Some(mut rows) = rows else {
+                cursor.shared.move_to(Position::Nowhere);
+                return Ok(None);
+            };
             let (visible, changes) = (cursor.rows.columns().len(), &self.remembered.cursor_rows);
-            rows.retain(|row| !row_keys(row, visible).any(|key| changes.is_changed_after(cursor.savepoints, key)));
+            rows.retain(|row| {
+                !cursor.locks || !row_keys(row, visible).any(|key| changes.is_changed_after(cursor.savepoints, key))
+            });
+            if let Some(last) = rows.last() {
+                cursor.shared.move_to(if cursor.outlived {
+                    Position::Held
+                } else {
+                    Position::Row(last[visible..].to_vec())
+                });
+            }
             rows.iter_mut().for_each(|row| row.truncate(visible));
             if !rows.is_empty() {
                 return Ok(Some(rows));
@@ -197,7 +215,10 @@ impl Session {
 
     /// After a commit that succeeded: those WITH HOLD stay.
     pub(super) fn outlive(&mut self) {
-        self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| cursor.outlived = true);
+        self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| {
+            cursor.outlived = true;
+            cursor.shared.move_to(Position::Held);
+        });
     }
 
     /// Runs the queries of cursors to their ends, and spools the rows.
@@ -209,10 +230,10 @@ impl Session {
             let deadline = self.deadline();
             let Some(cursor) = self.cursors.get_mut(&name).filter(|cursor| !cursor.rows.is_read()) else { continue };
             cursor.rows.let_take(deadline);
-            let (visible, hold) = (cursor.rows.columns().len(), cursor.hold);
+            let (visible, is_watched) = (cursor.rows.columns().len(), cursor.locks && !cursor.hold);
             let mut spool = self.remembered.cursor_spool();
             while let Some(batch) = self.rows_with_keys(&name, usize::MAX).await? {
-                let keys = batch.iter().filter(|_| !hold).flat_map(|row| row_keys(row, visible));
+                let keys = batch.iter().filter(|_| is_watched).flat_map(|row| row_keys(row, visible));
                 keys.for_each(|key| self.remembered.cursor_rows.watch(key));
                 if let Err(error) = spool.extend(batch) {
                     self.put_back(&name, spool);
@@ -245,6 +266,10 @@ impl Session {
         self.cursors.retain(|_, cursor| cursor.outlived || cursor.savepoints < savepoint);
         self.remembered.cursor_rows.roll_back_to(savepoint);
     }
+}
+
+fn has_locks(query: &Query) -> bool {
+    !query.locks.is_empty() || matches!(&*query.body, SetExpr::Query(inner) if has_locks(inner))
 }
 
 fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {

@@ -36,7 +36,7 @@ pub(super) struct Compiled {
     /// What the client of a prepared statement was told of its result.
     described: Option<Arc<[Column]>>,
     /// A cursor's query: its rows are followed by the keys of the rows that it locks.
-    pub(super) with_locked_keys: bool,
+    pub(super) with_row_keys: bool,
     /// The settings of a prepared statement's session at PREPARE, by which its literals are read.
     literal_format: Option<FormatSettings>,
     plan: Mutex<Option<(Arc<Plan>, Kept)>>,
@@ -50,7 +50,7 @@ impl Compiled {
             parsed,
             explicit: explicit.to_vec(),
             described: None,
-            with_locked_keys: false,
+            with_row_keys: false,
             literal_format: None,
             plan: Mutex::new(None),
             sums: OnceLock::new(),
@@ -127,8 +127,8 @@ impl Compiled {
         }
         let (plan, kept) = Kept::of(|| {
             let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit, pasts, literal_format)?;
-            if let (true, Body::Select(select)) = (self.with_locked_keys, &mut plan.body) {
-                select.add_locked_keys();
+            if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
+                select.add_row_keys();
             }
             Ok::<_, Error>(Arc::new(plan))
         });

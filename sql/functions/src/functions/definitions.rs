@@ -65,6 +65,7 @@ const LEVEL_4: &[&[Definition]] = &[
     super::server::DEFINITIONS,
     super::uuids::DEFINITIONS,
     super::fuzzy_match::DEFINITIONS,
+    super::row_versions::DEFINITIONS,
     super::ltree::DEFINITIONS,
     super::unaccent::DEFINITIONS,
     super::vectors::VECTOR,

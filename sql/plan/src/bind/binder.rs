@@ -102,6 +102,12 @@ pub struct Binder<'a> {
     pub(crate) is_top_level: bool,
     /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
     pub(crate) returned_xmax: Option<Expr>,
+    /// The RETURNING clause that is being bound is that of an UPDATE.
+    pub(crate) returns_updated_rows: bool,
+    /// The statement reads `xmin`, so its scans give row addresses in place of keys.
+    pub(crate) reads_xmin: bool,
+    /// The next whole row is bound for its fields, which then have the names of the column aliases.
+    pub(crate) selects_fields: bool,
     /// Sequences drawn from.
     pub sequences: Vec<Arc<Sequence>>,
     /// The routines that it calls.
@@ -191,6 +197,9 @@ impl<'a> Binder<'a> {
             unnamed_subqueries: 0,
             is_top_level: false,
             returned_xmax: None,
+            returns_updated_rows: false,
+            reads_xmin: false,
+            selects_fields: false,
             routines: Vec::new(),
             sequences: Vec::new(),
             variables: None,

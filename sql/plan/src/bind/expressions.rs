@@ -17,7 +17,7 @@ mod aggregates;
 mod composed_routines;
 mod sequences;
 pub(crate) mod sql_json;
-mod system_columns;
+pub(crate) mod system_columns;
 mod tableoid;
 mod user_types;
 mod windows;

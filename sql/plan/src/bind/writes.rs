@@ -4,6 +4,7 @@ pub(crate) mod assignment;
 pub(crate) mod changes;
 pub(crate) mod copy;
 pub(crate) mod create_as;
+mod current_of;
 pub(crate) mod partitions;
 pub(crate) mod triggers;
 pub(crate) mod upsert;

@@ -167,7 +167,8 @@ impl Optimizer<'_, '_> {
                 continue;
             }
             has_index |= path.is_bounded() || !path.search.is_empty();
-            path.covering = access.lock.is_none() && (is_primary || path.covers(table, &access.columns));
+            path.covering =
+                access.lock.is_none() && (is_primary || (!access.with_xmin && path.covers(table, &access.columns)));
             let (ordered, reverse) = path.order(table, &sorted);
             let is_sampled = statistics.is_some() || bound.index.statistics.is_some();
             let entries = bound.index.statistics.as_ref().map_or(rows, |known| known.entries as f64);

@@ -245,6 +245,7 @@ impl Optimizer<'_, '_> {
         let (layout, positions): (Vec<Id>, Vec<usize>) =
             columns.iter().copied().zip(positions).filter(|(id, _)| used.contains(id)).unzip();
         let mut access = access.clone().wanting(positions);
+        access.with_xmin = access.with_key && self.binder.reads_xmin;
         let mut filter: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, &layout)).collect();
         let output: Vec<Expr> = order.iter().map(|key| self.bind(&key.expr, &layout)).collect();
         let key = |(place, key): (usize, &OrderKey)| SortKey {

@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use super::index_path::IndexPath;
 use crate::catalog::Table;
+use crate::error::Error;
+use crate::functions::{Body, FunctionSig, key_of_address};
+use crate::key;
 use crate::logical::conditions::KeyValues;
 use crate::logical::expression::Expr;
 use crate::logical::query::{BoundScan, SortKey};
 use crate::logical::target::codec;
 use crate::row::RowCodec;
 use crate::storage::{Past, RowLock};
+use crate::types::Type;
+use crate::value::Value;
 
 /// How a table is read.
 #[derive(Clone, Debug)]
@@ -26,6 +31,8 @@ pub struct Access {
     pub path: Path,
     /// The row's key follows the columns, as `bytea`. It identifies rows of a table without a primary key.
     pub with_key: bool,
+    /// That key is a [row address](crate::functions::row_address), which has the row's version too.
+    pub with_xmin: bool,
     /// Rows are wanted in the order of the path's keys.
     pub ordered: bool,
     /// Descending.
@@ -115,6 +122,7 @@ impl Access {
             ordinals: Vec::new(),
             path: Path::Range(RangePath::default()),
             with_key: false,
+            with_xmin: false,
             ordered: false,
             reverse: false,
             lock: None,
@@ -134,6 +142,33 @@ impl Access {
     pub fn whole_rows(table: Arc<Table>) -> Access {
         let columns = (0..table.columns.len()).collect();
         Access::everything(table).wanting(columns)
+    }
+
+    /// Widens its rows so that they tell their keys, and returns the expression for the key. A scan that returns keys
+    /// is not pushed down, so the key of a row that is not locked is computed from its columns if it can be.
+    pub(super) fn row_key(&mut self) -> Expr {
+        let table = self.table.clone();
+        let is_exact = table.key_columns().iter().all(|column| key::is_exact(&table.columns[*column].ty));
+        if self.lock.is_some() || self.with_key || table.needs_row_key() || !is_exact {
+            let column = Expr::Column(self.columns.len());
+            self.with_key = true;
+            return if self.with_xmin { Expr::Function(Box::new(key_of_address()), vec![column]) } else { column };
+        }
+        let (mut parts, mut types) = (vec![Expr::Constant(Value::Oid(table.storage_id))], vec![Type::Oid]);
+        for position in table.key_columns() {
+            let known = self.columns.iter().position(|column| column == position);
+            parts.push(Expr::Column(known.unwrap_or(self.columns.len())));
+            types.push(table.columns[*position].ty.clone());
+            if known.is_none() {
+                self.columns.push(*position);
+                self.ordinals.push(table.columns[*position].id);
+            }
+        }
+        let body = Body::Code(|_, parts| match parts {
+            [Value::Oid(storage_id), values @ ..] => Ok(Value::bytes(&key::encode_key(*storage_id, values)?[..])),
+            _ => Err(Error::internal("a row key has no storage id")),
+        });
+        Expr::Function(Box::new(FunctionSig::new("row_key", types, Type::Bytea, body)), parts)
     }
 
     /// For a query that ends at its LIMIT, with what is left of its `filter`. Pages of an index grow if that drops

@@ -68,24 +68,24 @@ impl SelectPlan {
         of_source || self.expressions().chain(&self.limit).chain(&self.offset).any(Expr::is_volatile)
     }
 
-    /// Adds the keys of the rows that the query itself locks as last columns, of type `bytea`.
-    pub fn add_locked_keys(&mut self) {
-        let places = match &mut self.source {
-            Source::Table(access) if access.lock.is_some() => {
-                access.with_key = true;
-                access.columns.len()..access.columns.len() + 1
-            }
+    /// For a cursor: adds the keys of the stored rows as last columns, of type `bytea`. They are those of the rows that
+    /// the query itself locks, or else those of its only table if it has one row for each.
+    pub fn add_row_keys(&mut self) {
+        let is_simple = self.grouping.is_none() && !self.distinct;
+        let keys = match &mut self.source {
+            Source::Table(access) if is_simple && access.past.is_none() => vec![access.row_key()],
             Source::Locked(locked) => {
                 locked.with_keys = true;
-                locked.rows.columns.len()..locked.rows.columns.len() + locked.tables.len()
+                let first = locked.rows.columns.len();
+                (first..first + locked.tables.len()).map(Expr::Column).collect()
             }
             _ => return,
         };
         let visible = self.columns.len();
-        self.order_by.iter_mut().filter(|key| key.place >= visible).for_each(|key| key.place += places.len());
-        let keys = places.clone().map(|_| Column::plain("?column?", Type::Bytea));
-        self.columns = self.columns.iter().cloned().chain(keys).collect();
-        self.output.splice(visible..visible, places.map(Expr::Column));
+        self.order_by.iter_mut().filter(|key| key.place >= visible).for_each(|key| key.place += keys.len());
+        let columns = keys.iter().map(|_| Column::plain("?column?", Type::Bytea));
+        self.columns = self.columns.iter().cloned().chain(columns).collect();
+        self.output.splice(visible..visible, keys);
     }
 
     /// Whether rows come out as the source gives them: no sorting, grouping or DISTINCT, which hold rows back.

@@ -4,14 +4,17 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use super::nested::NestedStatement;
 use super::{Invocation, RoutineState};
 use crate::answer::Column;
 use crate::bind::variables::RoutineScope;
+use crate::board::locked;
+use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
-use crate::value::Row;
+use crate::key;
+use crate::value::{Row, Value};
 
 /// The number of cursors that the routines of one transaction may have open.
 const CURSORS_MAX: usize = 10_000;
@@ -25,17 +28,42 @@ pub(crate) enum CursorMove {
     Relative(i64),
 }
 
+/// The position of a cursor, for WHERE CURRENT OF.
+#[derive(Clone, Default)]
+pub(crate) enum Position {
+    /// Before the first row or after the last.
+    #[default]
+    Nowhere,
+    /// The keys of the stored rows that the current row was made of.
+    Row(Vec<Value>),
+    /// The cursor has outlived its transaction.
+    Held,
+}
+
+/// The part of a cursor from DECLARE that statements can see.
+pub(crate) struct DeclaredCursor {
+    name: String,
+    position: Mutex<Position>,
+}
+
+impl DeclaredCursor {
+    pub(crate) fn move_to(&self, position: Position) {
+        *locked(&self.position) = position;
+    }
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Cursors {
     open: HashMap<String, Cursor>,
-    /// The names of the session's own cursors, which share the namespace.
-    declared: Vec<Weak<str>>,
+    /// The session's own cursors, which share the namespace.
+    declared: Vec<Weak<DeclaredCursor>>,
     names_generated: u64,
 }
 
 #[derive(Clone)]
 struct Cursor {
     columns: Arc<[Column]>,
+    /// The keys of their stored rows follow the columns.
     rows: Arc<Vec<Row>>,
     /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
     position: usize,
@@ -80,8 +108,21 @@ impl Cursors {
         self.declared.iter().any(|name| name.strong_count() > 0)
     }
 
+    fn declared(&self, name: &str) -> Option<Arc<DeclaredCursor>> {
+        self.declared.iter().filter_map(Weak::upgrade).find(|declared| declared.name == name)
+    }
+
     fn is_declared(&self, name: &str) -> bool {
-        self.declared.iter().filter_map(Weak::upgrade).any(|declared| *declared == *name)
+        self.declared(name).is_some()
+    }
+
+    fn position(&mut self, name: &str) -> Result<Position, Error> {
+        if let Some(declared) = self.declared(name) {
+            return Ok(locked(&declared.position).clone());
+        }
+        let Cursor { columns, rows, position, .. } = self.find(name)?;
+        let current = position.checked_sub(1).and_then(|at| rows.get(at));
+        Ok(current.map_or(Position::Nowhere, |row| Position::Row(row[columns.len()..].to_vec())))
     }
 
     fn refuse_duplicate(&self, name: &str) -> Result<(), Error> {
@@ -103,11 +144,37 @@ impl Cursors {
 
 impl RoutineState {
     /// Reserves the name of a cursor of the session, as long as the result is kept.
-    pub(crate) fn reserve_cursor_name(&self, name: &str) -> Arc<str> {
-        let (name, declared) = (Arc::from(name), &mut self.state().cursors.declared);
-        declared.retain(|name| name.strong_count() > 0);
-        declared.push(Arc::downgrade(&name));
-        name
+    pub(crate) fn reserve_cursor_name(&self, name: &str) -> Arc<DeclaredCursor> {
+        let cursor = Arc::new(DeclaredCursor { name: name.to_owned(), position: Mutex::default() });
+        let declared = &mut self.state().cursors.declared;
+        declared.retain(|cursor| cursor.strong_count() > 0);
+        declared.push(Arc::downgrade(&cursor));
+        cursor
+    }
+
+    /// The key of the row of `table`, or of a table below it, that a cursor is on. Errors: 34000, 24000.
+    pub(crate) fn cursor_key(&self, name: &str, table: &Table, catalog: &Catalog) -> Result<Arc<[u8]>, Error> {
+        let invalid = |state: &str| Error::new(SqlState::new("24000"), format!("cursor \"{name}\" {state}"));
+        let position = self.state().cursors.position(name)?;
+        let keys = match position {
+            Position::Row(keys) => keys,
+            Position::Nowhere => return Err(invalid("is not positioned on a row")),
+            Position::Held => return Err(invalid("is held from a previous transaction")),
+        };
+        let below = catalog.tables_below(table);
+        let is_of_table = |id| table.storage_id == id || below.iter().any(|below| below.storage_id == id);
+        let mut keys = keys.into_iter().filter_map(|key| match key {
+            Value::Bytes(key) if key::storage_id(&key).is_some_and(is_of_table) => Some(key),
+            _ => None,
+        });
+        match (keys.next(), keys.next()) {
+            (Some(key), None) => Ok(key),
+            (Some(_), Some(_)) => {
+                Err(invalid(&format!("has multiple FOR UPDATE/SHARE references to table \"{}\"", table.name)))
+            }
+            (None, _) => Err(invalid(&format!("is not a simply updatable scan of table \"{}\"", table.name))
+                .with_hint("Declare the cursor with FOR UPDATE.")),
+        }
     }
 
     /// The columns of a cursor that a routine has opened.
@@ -120,7 +187,7 @@ impl RoutineState {
         let cursors = &mut self.state().cursors;
         let cursor = cursors.find(name)?;
         let passed = cursor.advance(CursorMove::Forward(count))?;
-        Ok(cursor.rows[passed].to_vec())
+        Ok(cursor.rows[passed].iter().map(|row| row[..cursor.columns.len()].to_vec()).collect())
     }
 
     /// Errors: 34000.
@@ -147,6 +214,7 @@ impl Invocation<'_> {
         scope: RoutineScope<'_>,
     ) -> Result<String, Error> {
         name.into_iter().try_for_each(|name| self.routines().state().cursors.refuse_duplicate(name))?;
+        statement.use_for_cursor();
         let columns = self.columns_to_open(statement, scope).await?;
         let rows = Arc::new(self.execute(statement, scope, None).await?.rows);
         let (savepoints, cursors) = (self.routines().savepoints_made(), &mut self.routines().state().cursors);
@@ -179,7 +247,7 @@ impl Invocation<'_> {
         let passed = cursor.advance(movement)?;
         let rows = &cursor.rows[passed];
         let reached = if matches!(movement, CursorMove::Backward(_)) { rows.first() } else { rows.last() };
-        Ok((cursor.columns.clone(), reached.cloned(), rows.len() as u64))
+        Ok((cursor.columns.clone(), reached.map(|row| row[..cursor.columns.len()].to_vec()), rows.len() as u64))
     }
 
     /// CLOSE.

@@ -3,6 +3,7 @@
 //! A statement of a VOLATILE routine sees all earlier writes of the transaction, and has a read view of its own at
 //! READ COMMITTED. A statement of any other routine only reads, and sees what the calling statement sees.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_budget::Kept;
@@ -35,6 +36,8 @@ const LATER_FETCH_ROWS: usize = 50;
 pub(crate) struct NestedStatement {
     pub parsed: Parsed,
     plan: Mutex<Option<(Arc<Plan>, Kept)>>,
+    /// Its rows carry the keys of their stored rows.
+    is_of_cursor: AtomicBool,
 }
 
 /// The result of a complete statement.
@@ -76,7 +79,15 @@ enum Wanted {
 
 impl NestedStatement {
     pub(crate) fn new(parsed: Parsed) -> NestedStatement {
-        NestedStatement { parsed, plan: Mutex::new(None) }
+        NestedStatement { parsed, plan: Mutex::new(None), is_of_cursor: AtomicBool::new(false) }
+    }
+
+    /// Makes it the query of a cursor, which it must then always be used as.
+    pub(super) fn use_for_cursor(&self) {
+        let mut plan = locked(&self.plan);
+        if !self.is_of_cursor.swap(true, Ordering::Relaxed) {
+            *plan = None;
+        }
     }
 
     fn cached(&self, context: &StatementContext, variables: &dyn Variables) -> Option<Arc<Plan>> {
@@ -90,8 +101,13 @@ impl NestedStatement {
         if let Some(plan) = self.cached(context, scope.variables) {
             return Ok(plan);
         }
-        let (plan, memory) =
-            Kept::of(|| Plan::in_routine(&self.parsed, &context.catalog, context, scope).map(Arc::new));
+        let (plan, memory) = Kept::of(|| {
+            let mut plan = Plan::in_routine(&self.parsed, &context.catalog, context, scope)?;
+            if let (true, Body::Select(select)) = (self.is_of_cursor.load(Ordering::Relaxed), &mut plan.body) {
+                select.add_row_keys();
+            }
+            Ok::<_, Error>(Arc::new(plan))
+        });
         let plan = plan?;
         *locked(&self.plan) = Some((plan.clone(), memory));
         Ok(plan)

@@ -110,7 +110,7 @@ impl Changes<'_> {
         // The placement in a leaf is computed once the leaf is known.
         let placement =
             if self.partitions.is_some() { Placement::AllSlots } else { Placement::of_key(&access.table, &key)? };
-        Ok(Found { placement, key, row })
+        Ok(Found::of_row(placement, key, row))
     }
 
     /// [`Changes::make`] for a partitioned table.
@@ -130,7 +130,7 @@ impl Changes<'_> {
         partitions.enter(index, run);
         let (leaf, target) = (partitions.leaf(), partitions.leaf().target.clone());
         let in_leaf = |Found { key, row, .. }| {
-            Placement::of_key(&target.table, &key).map(|placement| Found { placement, key, row: leaf.to_leaf(row) })
+            Placement::of_key(&target.table, &key).map(|placement| Found::of_row(placement, key, leaf.to_leaf(row)))
         };
         let mut old = old.map(in_leaf).transpose()?;
         let mut new = match old.as_mut().filter(|_| leaf.has_own_columns()) {

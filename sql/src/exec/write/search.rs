@@ -51,7 +51,7 @@ pub(super) async fn next_locked(
     }
     let mut found = Vec::with_capacity(keys.len());
     for ((placement, key), value) in keys.into_iter().zip(&values).take(unchanged) {
-        found.push(Found { placement, key, row: decode(&plan.access, value)? });
+        found.push(Found::of_stored(&plan.access, placement, key, value)?);
     }
     found.append(&mut reread);
     Ok(Some(found))

@@ -14,6 +14,7 @@ pub mod text_search;
 pub mod tid;
 pub mod timetz;
 pub mod vector;
+pub mod xid;
 
 use bytes::BytesMut;
 
@@ -122,6 +123,7 @@ const CODECS: &[Codecs] = &[
     citext::CODECS,
     hstore::CODECS,
     tid::CODECS,
+    xid::CODECS,
     refcursor::CODECS,
     text_search::CODECS,
     vector::CODECS,

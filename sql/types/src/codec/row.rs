@@ -4,12 +4,13 @@
 //!
 //! | Part | Bytes |
 //! |---|---|
-//! | header | 1: format version (low 6 bits, now 1); bit 7 set: offsets take 4 bytes instead of 2 |
+//! | header | 1: format version (low 6 bits, now 1); bit 6: has `xmin`; bit 7: offsets take 4 bytes instead of 2 |
 //! | count | 2: columns in this row, n |
 //! | nulls | ⌈n/8⌉: bit i set: column i is NULL |
 //! | fixed | columns of fixed length in order of ordinals, NULLs too (as zeros) |
 //! | ends | for each column of varying length: where its bytes end, counted from the start of the data |
 //! | data | columns of varying length in order of ordinals |
+//! | xmin | 4, if the header says so: the row's version. Binaries below feature level 4 ignore it |
 //!
 //! So the place of every column follows from the types and n alone, and reading one column touches nothing else. A row written before
 //! a column was added has a smaller n; the columns it lacks read as the value given by [`RowCodec::with_missing`], else NULL. Columns
@@ -28,12 +29,14 @@ pub use view::{Field, Location, RowView, stored_decimal, stored_integer};
 
 use crate::error::{Error, SqlState};
 use crate::extended::codec;
+use crate::extended::xid::Xid;
 use crate::format::{decode_binary, encode_binary};
 use crate::types::Type;
 use crate::value::{Interval, Numeric, Value, pad};
 
 const VERSION: u8 = 1;
 const VERSION_MASK: u8 = 0x3F;
+const HAS_XMIN: u8 = 0x40;
 const WIDE: u8 = 0x80;
 const HEADER: usize = 3;
 
@@ -109,6 +112,14 @@ impl RowCodec {
     /// # Errors
     /// XX000 for a wrong count or type; 54000 for a row of 4 GiB and more.
     pub fn encode(&self, values: &[Value]) -> Result<Bytes, Error> {
+        self.encode_version(values, None)
+    }
+
+    /// As [`RowCodec::encode`], for a row that [`xmin_of`] reads a version from.
+    ///
+    /// # Errors
+    /// As [`RowCodec::encode`].
+    pub fn encode_version(&self, values: &[Value], xmin: Option<Xid>) -> Result<Bytes, Error> {
         if values.len() != self.columns.len() {
             return Err(Error::internal(format!(
                 "a row of {} columns got {} values",
@@ -116,15 +127,15 @@ impl RowCodec {
                 values.len()
             )));
         }
-        let row = match self.encode_with(values, false)? {
-            None => self.encode_with(values, true)?,
+        let row = match self.encode_with(values, xmin, false)? {
+            None => self.encode_with(values, xmin, true)?,
             narrow => narrow,
         };
         row.ok_or_else(|| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "row is too big"))
     }
 
     /// `None` if the offsets are too narrow for it.
-    fn encode_with(&self, values: &[Value], wide: bool) -> Result<Option<Bytes>, Error> {
+    fn encode_with(&self, values: &[Value], xmin: Option<Xid>, wide: bool) -> Result<Option<Bytes>, Error> {
         let (fixed, varying) = self.prefixes[values.len()];
         let (offset_width, data_max) = if wide { (4, u32::MAX as usize) } else { (2, usize::from(u16::MAX)) };
         let fixed_at = HEADER + values.len().div_ceil(8);
@@ -134,7 +145,7 @@ impl RowCodec {
         if known > data_max {
             return Ok(None);
         }
-        let mut out = Vec::with_capacity(data_at + known);
+        let mut out = Vec::with_capacity(data_at + known + xmin.map_or(0, |_| size_of::<Xid>()));
         out.push(VERSION | if wide { WIDE } else { 0 });
         out.extend_from_slice(&(values.len() as u16).to_le_bytes());
         out.resize(data_at, 0);
@@ -154,6 +165,10 @@ impl RowCodec {
                 }
                 out[at..at + offset_width].copy_from_slice(&end.to_le_bytes()[..offset_width]);
             }
+        }
+        if let Some(Xid(xmin)) = xmin {
+            out[0] |= HAS_XMIN;
+            out.extend_from_slice(&xmin.to_le_bytes());
         }
         // Writes are buffered, and counted by their length.
         out.shrink_to_fit();
@@ -239,6 +254,15 @@ impl Parts<'_> {
         } else {
             usize::from(u16::from_le_bytes([self.ends[place * 2], self.ends[place * 2 + 1]]))
         }
+    }
+}
+
+/// The version of a stored row.
+#[inline]
+pub fn xmin_of(row: &[u8]) -> Xid {
+    match (row.first(), row.last_chunk()) {
+        (Some(header), Some(xmin)) if header & HAS_XMIN != 0 => Xid(u32::from_le_bytes(*xmin)),
+        _ => Xid::FROZEN,
     }
 }
 

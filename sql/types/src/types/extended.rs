@@ -80,6 +80,7 @@ extended_types! {
     Ltree 12010 12011 User -1 ["ltree"];
     Lquery 12012 12013 User -1 ["lquery"];
     LtxtQuery 12014 12015 User -1 ["ltxtquery"];
+    Xid 28 1011 User 4 ["xid"];
 }
 
 impl Extended {

@@ -41,11 +41,6 @@ impl<'a> BodyParser<'a> {
     /// Parses `prefix` and `text`, where the text stands for the lexemes from `first` on.
     fn add_sql(&mut self, first: usize, prefix: &str, text: String) -> Result<SqlId, Error> {
         let (line, position) = (self.lexemes[first].line, self.lexemes[first].position);
-        let is_current_of = |words: &&[Lexeme]| words[0].is("where") && words[1].is("current") && words[2].is("of");
-        if let Some(words) = self.lexemes[first..self.next].windows(3).find(is_current_of) {
-            let hint = "Fetch the row's primary key, and compare with that.";
-            return Err(Error::unsupported("WHERE CURRENT OF", hint).at(words[0].position));
-        }
         let skipped = prefix.len() as u32;
         let mut all = parse_in(&format!("{prefix}{text}"), self.signature.database).map_err(|mut error| {
             error.position = Some(position + error.position.map_or(0, |at| at.saturating_sub(skipped + 1)));

@@ -40,7 +40,6 @@ const OBJECT_KINDS: &[&str] = &[
 /// A token pattern, the feature's name, and a hint. `_` is any token, and `name` a possibly qualified name. `^` stands
 /// before the first token at which the parser may have stopped; a leading `$` anchors the pattern at the start.
 const CLAUSES: &[(&str, &str, &str)] = &[
-    ("WHERE ^ CURRENT OF", "WHERE CURRENT OF", "Fetch the primary key, and use it in the WHERE clause."),
     ("^ ROWS FROM (", "ROWS FROM", "Join the functions on their WITH ORDINALITY columns."),
     ("BETWEEN ^ SYMMETRIC _", "BETWEEN SYMMETRIC", "Use BETWEEN least(a, b) AND greatest(a, b)."),
     ("BETWEEN ^ ASYMMETRIC _", "BETWEEN ASYMMETRIC", "Omit ASYMMETRIC, which is the default."),
@@ -179,8 +178,6 @@ mod tests {
             ("drop operator class c using btree", "a user-defined operator class or family"),
             ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),
-            ("update t set a = 1 where current of c returning a", "WHERE CURRENT OF"),
-            ("explain delete from t where current of c", "WHERE CURRENT OF"),
             ("select * from rows from (f(), g())", "ROWS FROM"),
             ("select 1 where a between symmetric 2 and 1", "BETWEEN SYMMETRIC"),
             ("create table s.t of pair", "CREATE TABLE … OF type"),

@@ -1,4 +1,4 @@
-//! The system columns `ctid`, `tableoid` and `xmax`. They are expressions: no row stores them.
+//! The system columns `ctid`, `tableoid`, `xmin` and `xmax`. They are expressions over a row's columns and its key.
 
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::level::Level;
@@ -7,9 +7,10 @@ use crate::bind::needs::Named;
 use crate::board::locked;
 use crate::catalog::Table;
 use crate::context::EvalContext;
+use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::extended::tid::Tid;
-use crate::functions::{BinaryOp, Body, FunctionSig, Volatility};
+use crate::functions::{BinaryOp, Body, FunctionSig, Volatility, key_of_address, written_xmin, xmin_of_address};
 use crate::logical::conditions::is_fixed;
 use crate::logical::expression::Expr;
 use crate::types::{Extended, Type};
@@ -40,15 +41,26 @@ fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Err
     Ok(part.unwrap_or(Value::Null))
 }
 
+/// The key of a row, from the column in which its scan gives a key or, if the statement reads `xmin`, an address.
+pub(crate) fn row_key(place: usize, reads_xmin: bool) -> Expr {
+    let column = Expr::Column(place);
+    if reads_xmin { Expr::Function(Box::new(key_of_address()), vec![column]) } else { column }
+}
+
+/// The version of a row, from the column in which its scan gives an address.
+pub(crate) fn row_xmin(place: usize) -> (Expr, Type) {
+    (Expr::Function(Box::new(xmin_of_address()), vec![Expr::Column(place)]), Extended::Xid.ty())
+}
+
 impl Level {
-    fn ctid(&mut self, relation: usize, table: &Table, position: Option<u32>) -> Typed {
+    fn ctid(&mut self, relation: usize, table: &Table, reads_xmin: bool, position: Option<u32>) -> Typed {
         let mut row = vec![(Expr::Constant(Value::Oid(table.storage_id)), Type::Oid)];
         for column in table.key_columns().iter().filter(|_| !table.needs_row_key()) {
             row.push((Expr::Column(self.place(relation, *column, position)), table.columns[*column].ty.base()));
         }
         if table.needs_row_key() {
             self.relations[relation].named.iter().for_each(|named| named.note(0..table.columns.len()));
-            row.push((Expr::Column(self.key_place(relation)), Type::Bytea));
+            row.push((row_key(self.key_place(relation), reads_xmin), Type::Bytea));
         }
         stable_call(ROW_IDENTIFIER, row, Extended::Tid.ty(), Body::Code(identify))
     }
@@ -126,11 +138,23 @@ impl Binder<'_> {
                 Ok(Some(self.outer.get_mut(outer).unwrap_or(&mut self.level).tableoid(relation, leaf)))
             }
             ("ctid", Some(table), _) if !table.needs_row_key() || !is_returning => {
-                Ok(Some(level.ctid(relation, table, position)))
+                Ok(Some(level.ctid(relation, table, self.reads_xmin, position)))
             }
             // Tools select it to notice changes of an object. No transaction wrote these rows.
             ("xmin", ..) if found.system_oid.is_some() => {
                 Ok(Some(Typed::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), Type::Oid)))
+            }
+            ("xmin", ..) if self.context.grid_semantics() < Semantics::of_level(4) => {
+                let hint = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
+                Err(Error::unsupported("the system column xmin below feature level 4", hint).located(position))
+            }
+            ("xmin", _, xmax) if is_returning && relation == 0 && (xmax.is_some() || self.returns_updated_rows) => {
+                Ok(Some(Typed::new(Expr::Function(Box::new(written_xmin()), Vec::new()), Extended::Xid.ty())))
+            }
+            ("xmin", Some(_), _) if !(is_returning && relation == 0) && found.overlay.is_none() => {
+                self.reads_xmin = true;
+                let (xmin, ty) = row_xmin(level.key_place(relation));
+                Ok(Some(Typed::new(xmin, ty)))
             }
             ("xmax", _, Some(xmax)) if is_returning && distance == 0 => Ok(Some(Typed::new(xmax.clone(), Type::Int64))),
             _ => {

@@ -11,6 +11,7 @@ use super::joins::FromTree;
 use super::output::Output;
 use crate::answer::Column;
 use crate::bind::binder::Binder;
+use crate::bind::expressions::system_columns::{row_key, row_xmin};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::logical::query::{BoundLocks, BoundQuery, BoundSource, TableToLock};
@@ -129,8 +130,13 @@ impl Binder<'_> {
                 output.types.push(column.ty.clone());
             }
             if read.table.needs_row_key() {
-                output.exprs.push(Expr::Column(self.level.key_place(*relation)));
+                output.exprs.push(row_key(self.level.key_place(*relation), self.reads_xmin));
                 output.types.push(Type::Bytea);
+            }
+            if self.reads_xmin {
+                let (xmin, ty) = row_xmin(self.level.key_place(*relation));
+                output.exprs.push(xmin);
+                output.types.push(ty);
             }
         }
         Ok(tables)

@@ -12,6 +12,7 @@ use super::values::{too_few_values, too_many_values};
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::expressions::literals::text_of;
+use crate::bind::expressions::system_columns::{row_key, row_xmin};
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::level::{Level, Relation};
 use crate::bind::name_scope::Clause;
@@ -30,6 +31,7 @@ use crate::logical::routine_call::{Callee, Calls as _};
 use crate::logical::statement::{
     BoundChange, BoundCheck, BoundInsert, BoundInsertSource, ChangedRows, CopyInPlan, InsertRows, Returning,
 };
+use crate::parse::current_of;
 use crate::parse::ddl::{Generated, TriggerEvent};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Insert, TableName, fold, parse_expression};
@@ -418,6 +420,7 @@ impl Binder<'_> {
     ) -> Result<BoundChange, Error> {
         let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
         let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_place(0));
+        let address = (self.reads_xmin && table.has_storage()).then(|| self.level.key_place(0));
         let mut filter = conjuncts(filter);
         filter.iter_mut().for_each(|condition| self.as_join(condition));
         let (node, layout) = self.join_tree(others.sources, others.tree, filter)?;
@@ -448,7 +451,8 @@ impl Binder<'_> {
             returning
         });
         output.extend(others.iter().map(|place| (Expr::Column(*place), self.level.column_at(*place).1.ty.clone())));
-        output.extend(key.map(|place| (Expr::Column(place), Type::Bytea)));
+        output.extend(address.map(row_xmin));
+        output.extend(key.map(|place| (row_key(place, self.reads_xmin), Type::Bytea)));
         output.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut place));
         let shown = |(_, ty): &(Expr, Type)| Column::plain("?column?", ty.clone());
         let columns = output.iter().map(shown).collect();
@@ -467,7 +471,10 @@ impl Binder<'_> {
         returning: Option<&[ast::SelectItem]>,
     ) -> Result<BoundChange, Error> {
         let filter = match selection {
-            Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
+            Some(selection) => Some(match current_of(selection) {
+                Some(cursor) => self.current_of(cursor, &table)?,
+                None => self.bind_condition(selection, Clause::Where)?,
+            }),
             None => None,
         };
         let filter = match self.level.relations[0].overlay {
@@ -476,7 +483,9 @@ impl Binder<'_> {
         };
         let returning = match returning {
             Some(items) => {
+                self.returns_updated_rows = new_row.is_some();
                 let (output, columns) = self.returning(items)?;
+                self.returns_updated_rows = false;
                 Some(Returning { output, columns })
             }
             None => None,

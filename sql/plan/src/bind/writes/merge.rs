@@ -40,6 +40,9 @@ fn case(branches: Vec<(Expr, Expr)>) -> Expr {
 
 impl Binder<'_> {
     pub(crate) fn merge_statement(&mut self, merge: &Merge) -> Result<BoundMerge, Error> {
+        if self.reads_xmin {
+            return Err(Error::unsupported("the system column xmin in a statement with MERGE", "Use UPDATE."));
+        }
         let (table, relation) = self.target_relation(&merge.target, "MERGE")?;
         self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();

@@ -103,6 +103,9 @@ impl Binder<'_> {
         }
         let new_row = self.new_row(table, &update.assignments)?;
         let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
+        if self.level.uses_key() {
+            return Err(Error::unsupported("this system column in ON CONFLICT", "Use UPDATE."));
+        }
         Ok(BoundUpsert { arbiters, new_row: Some(new_row), filter })
     }
 
