@@ -310,21 +310,11 @@ impl Session {
         self.settings.format()
     }
 
-    /// Makes a `regclass` that goes out as text the name of its relation.
-    pub fn name_object(&self, ty: &Type, value: &mut Value) {
-        if let (Value::Array(array), Some(element)) = (&*value, ty.element()) {
-            let mut names = array.values().to_vec();
-            names.iter_mut().for_each(|name| self.name_object(element, name));
-            let named = crate::value::Array::with_dimensions(element.clone(), names, array.dimensions().into_owned());
-            named.into_iter().for_each(|named| *value = named.into());
-        }
-        let Value::Oid(oid) = *value else { return };
+    /// Replaces each `regclass` and `regtype` in values that go out as text by its name.
+    pub fn name_objects<'v>(&self, ty: &Type, values: impl Iterator<Item = &'v mut Value>) {
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
         let context = self.surroundings().context(&catalog, self.now());
-        let name = if *ty == Type::Regtype { user_type_name(&context, oid) } else { context.relation_name(oid) };
-        if let Some(name) = name {
-            *value = name.into();
-        }
+        values.for_each(|value| *value = crate::cast::with_object_names(&context, value, ty));
     }
 
     /// How long the client may send nothing, as things stand now; `None` without a limit.

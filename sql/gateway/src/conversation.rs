@@ -366,10 +366,7 @@ impl Conversation {
             debug_assert!(batch.len() <= left, "the stream gives no more than it was asked for");
             for (at, column) in rows.columns().iter().enumerate() {
                 if column.ty.is_named_by_catalog() && !formats.is_binary(at) {
-                    batch
-                        .iter_mut()
-                        .filter_map(|row| row.get_mut(at))
-                        .for_each(|value| self.session.name_object(&column.ty, value));
+                    self.session.name_objects(&column.ty, batch.iter_mut().filter_map(|row| row.get_mut(at)));
                 }
             }
             for row in &batch {

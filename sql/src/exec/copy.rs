@@ -10,6 +10,7 @@ use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::Triggers;
 use super::{Run, SelectStream, StatementContext, StatementEnd, evaluate};
 use crate::answer::Column;
+use crate::cast::with_object_names;
 use crate::cast::{CastContext, cast};
 use crate::error::Error;
 use crate::format::copy::{CopyOptions, write_record};
@@ -327,9 +328,7 @@ impl CopyOutState {
                 value.admit_text()?;
                 let start = text.len();
                 if column.ty.is_named_by_catalog() {
-                    let names = if column.ty.element().is_some() { Type::Text.array() } else { Type::Text };
-                    let named = cast(context, value.clone(), &column.ty, &names, CastContext::Explicit)?;
-                    encode_text(&named, &names, settings, &mut text);
+                    encode_text(&with_object_names(context, value, &column.ty), &column.ty, settings, &mut text);
                 } else {
                     encode_text(value, &column.ty, settings, &mut text);
                 }

@@ -542,9 +542,19 @@ impl Type {
         self.extended().is_some_and(|kind| kind != Extended::Regconfig) && self.category() == Category::Numeric
     }
 
-    /// Whether its values, or its elements, are bare OIDs whose text is a name that only the catalog knows.
+    /// Whether its values, or their elements or fields, may be bare OIDs whose text is a name that only the catalog knows.
     pub fn is_named_by_catalog(&self) -> bool {
-        matches!(self.element().unwrap_or(self), Type::Regclass | Type::Regtype)
+        // A record can nest far deeper than the stack allows.
+        let mut pending = Vec::new();
+        let mut next = Some(self);
+        while let Some(ty) = next.map(|ty| ty.element().unwrap_or(ty)) {
+            if matches!(ty, Type::Regclass | Type::Regtype) || (ty.is_record() && ty.fields().is_none()) {
+                return true;
+            }
+            pending.extend(ty.fields().unwrap_or_default().iter().map(|field| &field.ty));
+            next = pending.pop();
+        }
+        false
     }
 
     /// The extended type that it is, if any.

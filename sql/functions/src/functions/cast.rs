@@ -7,6 +7,7 @@ mod convert;
 
 pub(crate) use convert::date_to_timestamp;
 
+pub use self::convert::with_object_names;
 use super::Volatility;
 use super::registry::declared_cast;
 use crate::context::EvalContext;

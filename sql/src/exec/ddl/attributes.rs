@@ -70,8 +70,11 @@ impl Editor<'_> {
         // An SQL-standard body names attributes in its text, and must keep its meaning.
         let (after, renames) = (self.catalog(), matches!(changes, [AttributeChange::Rename { .. }]));
         for routine in affected.iter().filter_map(|id| after.routine(*id)) {
+            // An attribute of a function in FROM would hide the parameter.
+            let is_parameter = |name: &String| routine.parameters.iter().any(|it| it.name.as_ref() == Some(name));
+            let hides = changes.iter().any(|it| matches!(it, AttributeChange::Add(added) if is_parameter(&added.name)));
             if !matches!(routine.body, RoutineBody::Text(_))
-                && (renames || sql_routine::uses(routine, &after, &self.context).is_err())
+                && (renames || hides || sql_routine::uses(routine, &after, &self.context).is_err())
             {
                 return Err(self.type_in_use(name, Address::whole(routine.id)));
             }

@@ -3,6 +3,7 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::collation::{Collation, key_of, value_of_key, with_collation};
+use super::domains::Declaration;
 use super::literals::or_empty;
 use super::records::row_items;
 use super::sql_json::has_members;
@@ -206,7 +207,7 @@ impl Binder<'_> {
     /// Casts `regclass` and its kind to text, for functions that print any value. The values alone are only OIDs.
     fn object_names_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
         let element = value.ty.element().unwrap_or(&value.ty);
-        if !matches!(element, Type::Regclass | Type::Regtype) && !element.is_named_oid() {
+        if !element.is_named_by_catalog() && !element.is_named_oid() {
             return Ok(value);
         }
         let ty = if value.ty.element().is_some() { Type::Text.array() } else { Type::Text };
@@ -415,19 +416,23 @@ impl Binder<'_> {
         let arguments = arguments.values;
         match (name, arguments.len()) {
             ("coalesce", 1..) => {
+                let declaration = Declaration::of_all(&arguments);
                 let (operands, ty) = self.alike("COALESCE", arguments)?;
-                Ok(Typed::new(Expr::Coalesce(operands), ty))
+                Ok(Typed { declaration, ..Typed::new(Expr::Coalesce(operands), ty) })
             }
             ("greatest" | "least", 1..) => {
                 let greatest = name == "greatest";
-                let collation = Collation::of_all(&arguments);
+                let (collation, declaration) = (Collation::of_all(&arguments), Declaration::of_all(&arguments));
                 let (operands, ty) = self.alike(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
                 crate::functions::require_comparable(&ty, "a comparison function")?;
-                let Some(order) = self.order_of(&collation, &ty)? else {
-                    return Ok(Typed::new(Expr::Extreme { operands, greatest }, ty));
+                let extreme = match self.order_of(&collation, &ty)? {
+                    Some(order) => {
+                        let operands = operands.into_iter().map(|operand| key_of(operand, &ty, &order)).collect();
+                        value_of_key(Expr::Extreme { operands, greatest }, &ty)
+                    }
+                    None => Expr::Extreme { operands, greatest },
                 };
-                let operands = operands.into_iter().map(|operand| key_of(operand, &ty, &order)).collect();
-                Ok(Typed::new(value_of_key(Expr::Extreme { operands, greatest }, &ty), ty))
+                Ok(Typed { declaration, ..Typed::new(extreme, ty) })
             }
             ("pg_typeof", 1) if matches!(arguments[0], Typed { expr: Expr::Constant(_), ty: Type::Unknown, .. }) => {
                 Ok(Typed::new(Expr::Constant(Value::Oid(Type::Unknown.oid())), Type::Regtype))

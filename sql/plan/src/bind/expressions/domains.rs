@@ -20,7 +20,7 @@ use crate::value::Value;
 /// Whether PostgreSQL would give an expression a domain as its type. Here, its type is always the base type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Declaration {
-    /// Not known. Only casts, parameters, columns and fields of composite types keep track.
+    /// Not known. Only casts, parameters, columns, fields of composite types and choices among those keep track.
     Unknown,
     /// It is not of a domain.
     Plain,
@@ -31,6 +31,12 @@ pub enum Declaration {
 impl Declaration {
     pub(crate) fn of(domain: Option<u32>) -> Declaration {
         domain.map_or(Declaration::Plain, Declaration::Domain)
+    }
+
+    /// That of a value which is one of these: their domain if all have the same.
+    pub(crate) fn of_all(values: &[Typed]) -> Declaration {
+        let first = values.first().and_then(|value| value.declaration.domain()).map(Declaration::Domain);
+        first.filter(|first| values.iter().all(|value| value.declaration == *first)).unwrap_or(Declaration::Unknown)
     }
 
     pub(crate) fn domain(self) -> Option<u32> {

@@ -4,6 +4,7 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::calls::is_built_json;
 use super::collation::{Collation, key_of};
+use super::domains::Declaration;
 use super::literals::{number, or_empty, text_of};
 use super::records::row_items;
 use crate::bind::binder::{Binder, Typed};
@@ -131,7 +132,7 @@ impl Binder<'_> {
             }
             ast::Expr::AnyOp { left, compare_op: op @ BinaryOperator::Eq, right, .. }
             | ast::Expr::AllOp { left, compare_op: op @ BinaryOperator::NotEq, right }
-                if matches!(unnested(right), ast::Expr::Subquery(query) if has_several_columns(query)) =>
+                if matches!(unnested(right), ast::Expr::Subquery(query) if has_several_columns(query) || row_items(left).is_some_and(|items| items.len() == 1)) =>
             {
                 let ast::Expr::Subquery(query) = unnested(right) else { unreachable!("the guard has checked it") };
                 self.in_subquery(left, query, *op == BinaryOperator::NotEq)
@@ -520,6 +521,7 @@ impl Binder<'_> {
         });
         self.operand_collation = Collation::of_all(&results);
         // The type of ELSE counts first.
+        let declaration = Declaration::of_all(&results);
         results.rotate_right(1);
         let (mut results, ty) = self.alike("CASE", results)?;
         results.rotate_left(1);
@@ -535,7 +537,7 @@ impl Binder<'_> {
             },
             None => Expr::Case { branches: plain.into_iter().zip(results).collect(), otherwise },
         };
-        Ok(Typed::new(expr, ty))
+        Ok(Typed { declaration, ..Typed::new(expr, ty) })
     }
 
     /// Converts all to their common type.

@@ -13,6 +13,7 @@ use crate::bind::level::{Level, Relation, RelationColumn};
 use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
 use crate::catalog::Catalog;
+use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::functions::{ROW_CONSTRUCTOR, field_selector, is_function, row_constructor};
 use crate::logical::expression::Expr;
@@ -84,7 +85,8 @@ pub(super) fn construct(ty: Type, items: Vec<Expr>) -> Typed {
 
 impl Level {
     /// The relation's row as one value, which is NULL where an outer join found no row.
-    fn whole_row(&mut self, relation: usize, catalog: &Catalog, position: Option<u32>) -> Typed {
+    /// Its fields have the names of the column aliases only if it is `for_fields`, or not the row of a table.
+    fn whole_row(&mut self, relation: usize, catalog: &Catalog, for_fields: bool, position: Option<u32>) -> Typed {
         let found = &self.relations[relation];
         // As in PostgreSQL, a whole row in stored text has the columns that its table has now.
         let (indexes, columns): (Vec<usize>, Vec<RelationColumn>) = match catalog.table_by_id(found.table) {
@@ -100,7 +102,14 @@ impl Level {
         let table = catalog.table_by_id(self.relations[relation].table);
         let fields: Vec<Field> = columns.into_iter().map(|column| Field::new(column.name, column.ty)).collect();
         // Column aliases, or a historical snapshot, may give the rows other fields than the table has.
-        let ty = table.map(|table| row_type(table)).filter(|ty| ty.fields() == Some(&fields));
+        let numbers = self.relations[relation].shown_columns().iter().map(|column| column.number).filter(|it| *it > 0);
+        let is_renamed = |table: &Table| {
+            !for_fields
+                && numbers.eq(table.columns.iter().map(|column| column.number()))
+                && fields.iter().map(|field| &field.ty).eq(table.columns.iter().map(|column| &column.ty))
+        };
+        let renamed = table.is_some_and(|table| is_renamed(table));
+        let ty = table.map(|table| row_type(table)).filter(|ty| renamed || ty.fields() == Some(&fields));
         let never_null = table.filter(|_| ty.is_some()).and_then(|table| table.columns.iter().position(|c| c.not_null));
         let row = Typed { collation, ..construct(ty.unwrap_or_else(|| Type::record(fields)), items) };
         if !self.nullable.contains(&relation) {
@@ -137,7 +146,7 @@ impl Binder<'_> {
                 relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema)
             };
             let mut row = match (level.visible().find(is_named), level.join_named(alias)) {
-                (Some(relation), _) => level.whole_row(relation, self.catalog, position),
+                (Some(relation), _) => level.whole_row(relation, self.catalog, self.selects_fields, position),
                 (None, Some(join)) if schema.is_none() => level.joined_row(join, position),
                 _ => continue,
             };
@@ -228,7 +237,7 @@ impl Binder<'_> {
 
     /// The names and values that `(record).*` or `relation.*` expands to.
     pub(crate) fn all_fields(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, Error> {
-        let record = self.expression(expr)?;
+        let record = self.record_for_fields(expr)?;
         record.ty.fields().ok_or_else(|| match record.ty.is_record() {
             true => Error::new(SqlState::WRONG_OBJECT_TYPE, "record type has not been registered"),
             false => {
@@ -243,6 +252,17 @@ impl Binder<'_> {
             .collect())
     }
 
+    /// Binds an expression whose fields are selected.
+    fn record_for_fields(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
+        self.selects_fields = matches!(
+            unnested(expr),
+            ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) | ast::Expr::QualifiedWildcard(..)
+        );
+        let record = self.expression(expr);
+        self.selects_fields = false;
+        record
+    }
+
     /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.
     pub(crate) fn access_chain(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Typed, Error> {
         // The parser leaves the qualifiers of a subscripted column in the chain.
@@ -255,7 +275,7 @@ impl Binder<'_> {
                 }
                 self.column(&parts)?
             }
-            _ => self.expression(root)?,
+            _ => self.record_for_fields(root)?,
         };
         for run in chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_)))) {
             self.lengthen_chain(1)?;

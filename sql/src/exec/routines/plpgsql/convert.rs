@@ -27,7 +27,7 @@ pub(super) fn text_of(value: &Value, ty: &Type, context: &StatementContext) -> R
     value.admit_text()?;
     let element = ty.element().unwrap_or(ty);
     if !matches!(element, Type::Regclass | Type::Regtype) && !element.is_named_oid() {
-        return Ok(to_text(value, &context.format));
+        return Ok(to_text(&crate::cast::with_object_names(context, value, ty), &context.format));
     }
     let names = if ty.element().is_some() { Type::Text.array() } else { Type::Text };
     Ok(to_text(&cast(context, value.clone(), ty, &names, CastContext::Explicit)?, &context.format))
