@@ -164,6 +164,8 @@ impl CopyInState {
         if let Some(triggers) = &self.triggers
             && !Box::pin(triggers.before_row(None, Some(&mut *row), run, transaction)).await?
         {
+            // As in PostgreSQL, a row counts whatever the trigger of a view returns.
+            self.rows += u64::from(triggers.are_of_view());
             return Ok(());
         }
         if plan.target.table.has_storage() {

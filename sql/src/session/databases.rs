@@ -23,6 +23,7 @@ use crate::error::{Error, SqlState};
 use crate::exec::statement::present_catalog;
 use crate::parse::database::{CreateDatabase, DatabaseAction, DatabaseStatement};
 use crate::parse::ddl::Change;
+use crate::parse::ddl::CommentTarget;
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::parse::roles::RoleName;
 use crate::parse::syntax::DeepCopy;
@@ -102,9 +103,9 @@ fn target_of(statement: &Statement) -> Option<(&str, &'static str)> {
     match statement {
         Statement::SetDefault(set) => Some((set.database.as_deref()?, set.tag)),
         Statement::Ddl(ddl) => match &ddl.change {
-            Change::Grant(Grant { on: Objects::Database(name), .. }) | Change::Owner(Owned::Database(name), _) => {
-                Some((name, ddl.tag))
-            }
+            Change::Grant(Grant { on: Objects::Database(name), .. })
+            | Change::Owner(Owned::Database(name), _)
+            | Change::Comment(CommentTarget::Database(name), _) => Some((name, ddl.tag)),
             _ => None,
         },
         _ => None,

@@ -107,6 +107,8 @@ features! {
     WithheldPrivileges = 4,
     /// Members of PostgreSQL's predefined roles.
     PredefinedRoles = 4,
+    /// `COMMENT ON DATABASE`.
+    DatabaseComments = 4,
     /// `xmin`: every writer stores a version in its rows.
     RowVersions = 4,
     /// The default collation of a database, and keys that are stored in the order of a collation.

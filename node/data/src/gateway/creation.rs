@@ -118,6 +118,7 @@ impl Database {
             format!("REVOKE ALL ON DATABASE {quoted} FROM PUBLIC"),
             format!("GRANT CONNECT, TEMPORARY ON DATABASE {quoted} TO PUBLIC"),
         ];
+        statements.extend(catalog.acl().comment.as_ref().map(|_| format!("COMMENT ON DATABASE {quoted} IS NULL")));
         let grantees = acl.grants.iter().filter_map(|granted| granted.to.as_deref());
         statements.extend(grantees.map(|role| format!("REVOKE ALL ON DATABASE {quoted} FROM {}", quote_ident(role))));
 

@@ -201,6 +201,9 @@ pub struct DatabaseAcl {
     pub schema: Acl,
     /// What new tables and sequences begin with, by their owners.
     pub defaults: Vec<(ObjectKind, Acl)>,
+    /// COMMENT ON DATABASE.
+    #[serde(skip)]
+    pub comment: Option<String>,
 }
 
 impl Default for DatabaseAcl {
@@ -210,6 +213,7 @@ impl Default for DatabaseAcl {
             database: Acl::for_all(Privileges::CONNECT | Privileges::TEMPORARY),
             schema: Acl::for_all(Privileges::USAGE),
             defaults: Vec::new(),
+            comment: None,
         }
     }
 }
@@ -232,7 +236,7 @@ impl DatabaseAcl {
         let all =
             Vec::from_iter([&self.database, &self.schema].into_iter().chain(self.defaults.iter().map(|(_, acl)| acl)));
         let of = |acl: &&Acl| (acl.withheld, acl.grants.iter().map(|it| (it.grantable, it.by.clone())).collect());
-        all.iter().any(|acl| acl.needs_level_4()).then(|| all.iter().map(of).collect())
+        (self.comment.is_some() || all.iter().any(|acl| acl.needs_level_4())).then(|| all.iter().map(of).collect())
     }
 
     /// The reverse of [`DatabaseAcl::extension`].

@@ -219,7 +219,7 @@ impl Description {
             Description::Extension(extension) => descriptor::encode_extension(extension),
             Description::Routine(routine) => descriptor::encode_routine(routine),
             Description::Acl(acl) => match acl.extension() {
-                Some(extension) => write(EXTENDED_ACL, &(acl, extension)),
+                Some(extension) => write(EXTENDED_ACL, &(acl, extension, &acl.comment)),
                 None => write(ACL, acl),
             },
             Description::Statistics(statistics) => write(STATISTICS, statistics),
@@ -240,7 +240,13 @@ impl Description {
             SEQUENCE => Description::Sequence(positional::decode_sequence(bytes)?),
             STATISTICS => Description::Statistics(take(&mut bytes)?),
             ACL => Description::Acl(take(&mut bytes)?),
-            EXTENDED_ACL => Description::Acl(take::<DatabaseAcl>(&mut bytes)?.extended(take(&mut bytes)?)),
+            EXTENDED_ACL => {
+                let acl = take::<DatabaseAcl>(&mut bytes)?.extended(take(&mut bytes)?);
+                Description::Acl(DatabaseAcl {
+                    comment: if bytes.is_empty() { None } else { take(&mut bytes)? },
+                    ..acl
+                })
+            }
             DESCRIPTOR | PLACED_DESCRIPTOR => descriptor::decode(bytes)?,
             NAMES => Description::Names(take(&mut bytes)?),
             INITIAL_SCHEMA_DROPPED if bytes.is_empty() => Description::InitialSchemaDropped,

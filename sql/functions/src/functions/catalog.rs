@@ -250,6 +250,12 @@ pub(super) fn encoding(_: Context<'_>, a: &[Value]) -> Result<Value> {
     Ok(Value::Int32(charset.map_or(-1, crate::format::Charset::number)))
 }
 
+/// `shobj_description(oid, catalog)`. Only the comment on the session's own database is known.
+pub(super) fn shared_description(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
+    let is_own = oid(&a[0]) == context.database_oid() && a[1].as_str() == Some("pg_database");
+    Ok(context.catalog().filter(|_| is_own).and_then(|catalog| catalog.acl().comment.as_deref()).into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,12 +6,17 @@ use super::{FunctionSig, format_type, reg, system, user_type_name};
 use crate::catalog::{Catalog, Table, oids};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
+use crate::keywords::quote_ident;
 use crate::types::Extended;
 use crate::value::Value;
 
 pub(super) const DEFINITIONS: &[Definition] = &[
     function("pg_describe_object(oid, oid, int4) -> text", describe_object).reads_catalog(),
-    typed("pg_options_to_table(options_array text[]) -> setof (option_name text, option_value text)", options),
+    typed(
+ "pg_identify_object(classid oid, objid oid, objsubid int4) -> (type text, schema text, name text, identity text)",
+ identify_object,
+ ).reads_catalog(),
+ typed("pg_options_to_table(options_array text[]) -> setof (option_name text, option_value text)", options),
     function("getdatabaseencoding() -> name", |_, _| Ok(Value::text("UTF8"))).stable(),
     function("pg_opfamily_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_opfamily", a)).stable(),
     function("pg_conversion_is_visible(oid) -> bool", |c, a| system::is_visible(c, "pg_conversion", a)).stable(),
@@ -34,17 +39,20 @@ fn table_name(context: &dyn EvalContext, table: &Table) -> Option<String> {
     Some(format!("{} {}", table.kind().word(), context.relation_name(table.id)?))
 }
 
-fn relation(context: &dyn EvalContext, catalog: &Catalog, oid: u32) -> Option<String> {
-    if catalog.type_definition(oid).is_some() {
-        return Some(format!("composite type {}", user_type_name(context, oid)?));
-    }
-    let kind = match catalog.table_by_id(oid) {
+fn relation_kind(catalog: &Catalog, oid: u32) -> &'static str {
+    match catalog.table_by_id(oid) {
         Some(table) => table.kind().word(),
         None if catalog.sequence_by_id(oid).is_some() => "sequence",
         None if catalog.index(oid).is_some() => "index",
         None => "table",
-    };
-    Some(format!("{kind} {}", context.relation_name(oid)?))
+    }
+}
+
+fn relation(context: &dyn EvalContext, catalog: &Catalog, oid: u32) -> Option<String> {
+    if catalog.type_definition(oid).is_some() {
+        return Some(format!("composite type {}", user_type_name(context, oid)?));
+    }
+    Some(format!("{} {}", relation_kind(catalog, oid), context.relation_name(oid)?))
 }
 
 fn column(context: &dyn EvalContext, catalog: &Catalog, oid: u32, number: usize) -> Option<String> {
@@ -125,4 +133,60 @@ fn describe_object(context: &dyn EvalContext, arguments: &[Value]) -> Result<Val
     description(context, catalog, name, oid(&arguments[1]), oid(&arguments[2]) as usize)
         .map(Value::from)
         .ok_or_else(|| Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("unsupported object class: {class}")))
+}
+
+/// The schema and the name of a relation, quoted where SQL needs it.
+fn relation_names(context: &dyn EvalContext, catalog: &Catalog, oid: u32) -> Option<[String; 2]> {
+    let mut parts = crate::parse::stored::name_parts(&context.relation_name(oid)?);
+    let name = parts.pop()?;
+    let schema = parts.pop().or_else(|| catalog.relation_schema(oid).map(|schema| schema.name.to_string()));
+    Some([quote_ident(schema.as_deref().unwrap_or("pg_catalog")), quote_ident(&name)])
+}
+
+/// `pg_identify_object(classid, objid, objsubid)`, for relations and their parts, schemas, roles and extensions.
+fn identify_object(context: &dyn EvalContext, function: &FunctionSig, arguments: &[Value]) -> Result<Value, Error> {
+    let [class, id, number] = [0, 1, 2].map(|at| oid(&arguments[at]));
+    let catalog = context.catalog().ok_or_else(|| Error::unsupported("pg_identify_object in this place", ""))?;
+    let global = |kind: &str, name: Option<String>| {
+        let name = name.as_deref().map(quote_ident);
+        [Some(kind.to_owned()), None, name.clone(), name]
+    };
+    let part = |kind: &str, found: Option<(&str, u32)>| {
+        let found = found.and_then(|(name, table)| Some((quote_ident(name), relation_names(context, catalog, table)?)));
+        let identity = found.as_ref().map(|(name, table)| format!("{name} on {}", table.join(".")));
+        [
+            Some(kind.to_owned()),
+            found.filter(|_| kind.ends_with("constraint")).map(|(_, [schema, _])| schema),
+            None,
+            identity,
+        ]
+    };
+    let row = match CLASSES.into_iter().find(|(known, _)| *known == class).map_or("", |(_, name)| name) {
+        "pg_class" => {
+            let columns = catalog.table_by_id(id).into_iter().flat_map(|table| &table.columns);
+            let column =
+                columns.filter(|column| column.id + 1 == number as usize).map(|it| quote_ident(&it.name)).next();
+            match relation_names(context, catalog, id).filter(|_| number == 0 || column.is_some()) {
+                Some([schema, name]) => {
+                    let kind = relation_kind(catalog, id).to_owned() + column.as_ref().map_or("", |_| " column");
+                    let identity = Vec::from_iter([schema.clone(), name.clone()].into_iter().chain(column)).join(".");
+                    [kind, schema, name, identity].map(Some)
+                }
+                None => global("relation", None),
+            }
+        }
+        "pg_namespace" => global("schema", catalog.schema_name(id).map(|name| name.to_string())),
+        "pg_authid" => global("role", context.rights()?.name_of(id).map(|name| name.to_string())),
+        "pg_extension" => global("extension", catalog.extensions().find(|it| it.id == id).map(|it| it.name.clone())),
+        "pg_constraint" => {
+            part("table constraint", catalog.constraint(id).as_ref().map(|(table, it)| (it.name(), table.id)))
+        }
+        "pg_trigger" => part("trigger", catalog.trigger(id).map(|(table, it)| (&*it.name, table.id))),
+        "pg_policy" => part("policy", catalog.policy(id).map(|(table, it)| (&*it.name, table.id))),
+        _ => {
+            let feature = format!("pg_identify_object for the object class {class}");
+            return Err(Error::unsupported(feature, "Use pg_describe_object."));
+        }
+    };
+    Ok(Value::record(function.result.clone(), row.map(Value::from).into()))
 }

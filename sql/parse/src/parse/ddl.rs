@@ -154,6 +154,7 @@ pub enum CommentTarget {
     Constraint(TableName, String),
     Schema(String),
     Type(TypeName),
+    Database(String),
     Extension(String),
     Routine(RoutineName),
     Trigger(TableName, String),

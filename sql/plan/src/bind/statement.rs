@@ -62,9 +62,9 @@ impl Binder<'_> {
     }
 
     fn need_lock_privileges(&mut self, tables: &[TableName], mode: TableLock) -> Result<(), Error> {
-        let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
+        let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE | Privileges::MAINTAIN;
         let privileges = match mode {
-            TableLock::AccessShare => Privileges::SELECT,
+            TableLock::AccessShare => Privileges::SELECT | Privileges::MAINTAIN,
             TableLock::RowExclusive => changes | Privileges::INSERT,
             _ => changes,
         };

@@ -4,7 +4,9 @@
 //! A volatile expression is never duplicated, and no condition moves below one.
 
 use super::rel::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
+use super::search::OrderKey;
 use super::{Optimizer, deeper};
+use crate::functions::COLLATION_KEY;
 use crate::functions::{BinaryOp, resolve_binary};
 use crate::logical::barrier::is_barrier;
 use crate::logical::conditions::{conjuncts, same};
@@ -338,14 +340,19 @@ impl Optimizer<'_, '_> {
     }
 
     /// For `min` or `max`: the rows that count, and the order in which the first of them decides it.
-    pub(super) fn extreme_row(&self, input: &Rel, call: &AggregateCall) -> Option<(Rel, Key)> {
-        let ([Expr::Column(column)], true) = (&call.arguments[..], is_extreme(call)) else { return None };
+    pub(super) fn extreme_row(&self, input: &Rel, call: &AggregateCall) -> Option<(Rel, OrderKey)> {
+        let ([argument], true) = (&call.arguments[..], is_extreme(call)) else { return None };
+        let operand = match argument {
+            Expr::Function(function, operands) if function.name == COLLATION_KEY => operands.first()?,
+            other => other,
+        };
+        let Expr::Column(column) = operand else { return None };
         if !input.columns().contains(column) || self.rel_is_volatile(input) {
             return None;
         }
         let not_null = Expr::IsNull { operand: Box::new(Expr::Column(*column)), negated: true };
         let conditions = if self.columns[*column].not_null && is_table(input) { Vec::new() } else { vec![not_null] };
-        let key = Key { column: *column, descending: call.function.name == "max", nulls_first: false };
+        let key = OrderKey { expr: argument.clone(), descending: call.function.name == "max", nulls_first: false };
         Some((self.filter(input.clone(), conditions), key))
     }
 }

@@ -416,7 +416,7 @@ impl Optimizer<'_, '_> {
         let mut firsts = Vec::new();
         for (_, call) in &grouping.aggregates {
             let Some((candidates, key)) = self.extreme_row(input, call) else { return Ok(None) };
-            let order = &[OrderKey { expr: Expr::Column(key.column), descending: key.descending, nulls_first: false }];
+            let order = &[key];
             let Some(sorted) = self.plan(&candidates, &Need { order, goal: Some(1.0), ..whole.clone() })? else {
                 return Ok(None);
             };

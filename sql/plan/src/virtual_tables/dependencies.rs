@@ -12,7 +12,7 @@ use crate::catalog::{Address, Catalog, CatalogType, Dependency, DependencyKind, 
 use crate::parse::ddl::RoutineKind;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&DEPEND, &SHARED_DEPEND, &DESCRIPTION];
+pub(super) const TABLES: &[&Definition] = &[&DEPEND, &SHARED_DEPEND, &DESCRIPTION, &SHARED_DESCRIPTION];
 
 /// An address in PostgreSQL's terms.
 struct Identity {
@@ -160,6 +160,15 @@ system_table! {
         "objoid" "oid" by Oid = Value::Oid(object.oid);
         "classoid" "oid" = Value::Oid(object.class);
         "objsubid" "int4" = object.column;
+        "description" "text" = text;
+    }
+}
+
+system_table! {
+    SHARED_DESCRIPTION = "pg_catalog"."pg_shdescription"(2396),
+    |sources| sources.catalog.acl().comment.as_deref(), |text| {
+        "objoid" "oid" = Value::Oid(sources.context.database_oid());
+        "classoid" "oid" = Value::Oid(1262);
         "description" "text" = text;
     }
 }

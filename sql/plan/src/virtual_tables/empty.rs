@@ -55,7 +55,6 @@ pub(super) static TABLES: &[Definition] = &[
         "objoid oid, classoid oid, objsubid int4, objtype text, objnamespace oid, objname text, provider text, \
          label text",
     ),
-    catalog("pg_shdescription", 2396, "objoid oid, classoid oid, description text"),
     catalog(
         "pg_statistic_ext",
         3381,

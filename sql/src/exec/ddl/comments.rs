@@ -6,10 +6,15 @@ use crate::catalog::{Address, Comments, Distribution, Object, Part, Role, Table,
 use crate::error::Error;
 use crate::parse::ddl::{CommentTarget, TypeName};
 use crate::virtual_tables::{Marker, awaits_key, split_marker};
+use quorate_levels::Feature;
 
 impl Editor<'_> {
     /// Sets a comment, or removes it.
     pub(super) async fn comment(&mut self, target: &CommentTarget, text: Option<&str>) -> Result<(), Error> {
+        if let CommentTarget::Database(_) = target {
+            self.require_level(Feature::DatabaseComments.level(), "COMMENT ON DATABASE")?;
+            return self.edit_database(|database| database.comment = text.map(str::to_owned));
+        }
         let address = self.address_of(target)?;
         let text = self.apply_marker(target, address, text).await?;
         let catalog = self.catalog();
@@ -109,6 +114,7 @@ impl Editor<'_> {
 
     fn address_of(&self, target: &CommentTarget) -> Result<Address, Error> {
         Ok(match target {
+            CommentTarget::Database(_) => return Err(Error::internal("a database has no address")),
             CommentTarget::Schema(name) => Address::whole(self.own_schema(name)?.id),
             CommentTarget::Type(name) => Address::whole(self.own_type(name)?.shape.id),
             CommentTarget::Extension(name) => Address::whole(self.own_extension(name)?.id),

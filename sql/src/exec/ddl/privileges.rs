@@ -76,7 +76,7 @@ impl Editor<'_> {
             | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. })
             | Change::Grant(Grant { on: Objects::Relations(_) | Objects::All(..), .. }) => Ok(()),
             Change::Grant(Grant { on: Objects::Database(name), .. }) => self.context.require_own_database(name),
-            Change::Owner(Owned::Database(name), _) => {
+            Change::Owner(Owned::Database(name), _) | Change::Comment(CommentTarget::Database(name), _) => {
                 self.context.require_own_database(name)?;
                 self.rights.require_owner(&self.context.catalog.acl().database, "database", name)
             }

@@ -112,7 +112,7 @@ pub(super) const LEVEL_2: &[Definition] = &[
     function("obj_description(oid) -> text", catalog::object_comment).reads_catalog(),
     function("obj_description(oid, name) -> text", catalog::object_comment).reads_catalog(),
     function("col_description(oid, int4) -> text", catalog::column_comment).reads_catalog(),
-    function("shobj_description(oid, name) -> text", catalog::nothing).stable(),
+    function("shobj_description(oid, name) -> text", catalog::shared_description).reads_catalog(),
     function("pg_my_temp_schema() -> oid", system::my_temp_schema).stable(),
     function("pg_is_other_temp_schema(oid) -> bool", system::always_false).stable(),
     function("pg_jit_available() -> bool", system::always_false).stable(),

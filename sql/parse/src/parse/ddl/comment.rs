@@ -35,6 +35,8 @@ impl Reader<'_> {
             let name = self.identifier()?;
             self.expect_word("ON")?;
             Ok(target(self.table_name()?, name))
+        } else if self.word("DATABASE") {
+            Ok(CommentTarget::Database(self.identifier()?))
         } else if self.word("SCHEMA") {
             Ok(CommentTarget::Schema(self.identifier()?))
         } else if self.sees("TYPE") || self.sees("DOMAIN") {
@@ -57,7 +59,7 @@ impl Reader<'_> {
             }
             Ok(CommentTarget::Constraint(self.table_name()?, name))
         } else if let Token::Word(kind) = &self.parser.peek_token_ref().token {
-            let hint = "Relations, their parts, routines, schemas, types and extensions can have comments.";
+            let hint = "Relations, their parts, routines, schemas, databases, types and extensions can have comments.";
             Err(Error::unsupported(format_args!("COMMENT ON {}", kind.value.to_uppercase()), hint).into())
         } else {
             self.unexpected()
