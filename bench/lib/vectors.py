@@ -6,9 +6,11 @@ PostgreSQL and pgvector are installed from conda-forge, with micromamba, unless 
 
 import argparse
 import contextlib
+import itertools
 import os
 import random
 import shutil
+import statistics
 import tempfile
 
 import peers
@@ -17,6 +19,7 @@ from triggers import idle_cpu
 
 RATIO_MAX = 1.5
 OPERATORS = {"Euclidean": "<->", "Cosine": "<=>", "Inner product": "<#>"}
+ROUNDS = 3
 PACKAGES = ["postgresql=18", "pgvector=0.8"]
 
 
@@ -51,7 +54,7 @@ def main() -> bool:
     parser.add_argument("--postgres", metavar="DIRECTORY", help="the programs of a PostgreSQL that has pgvector")
     parser.add_argument("--rows", type=peers.positive, default=100_000, metavar="N", help="default: 100,000")
     parser.add_argument("--dimensions", type=peers.positive, default=384, metavar="N", help="default: 384")
-    parser.add_argument("--searches", type=peers.positive, default=20, metavar="N", help="of each kind (default: 20)")
+    parser.add_argument("--searches", type=peers.positive, default=10, metavar="N", help="in each round (default: 10)")
     arguments = parser.parse_args()
     generator = random.Random(1)
     with tempfile.TemporaryDirectory(prefix="quorate-bench-") as folder, contextlib.ExitStack() as cleanup:
@@ -69,13 +72,18 @@ def main() -> bool:
             load(server, f"{folder}/rows", arguments.dimensions)
         postgres.roots = postgres.roots[:1]
         print("\n| Distance | pgvector, CPU ms | Quorate, CPU ms | Ratio |\n|---|--:|--:|--:|")
-        worst = 0.0
-        for name, operator in OPERATORS.items():
+        costs: dict[str, list[tuple[float, float]]] = {name: [] for name in OPERATORS}
+        # The distances take turns, so that none is alone in meeting the background work that follows the load.
+        for _, (name, operator) in itertools.product(range(ROUNDS), OPERATORS.items()):
             targets = [vector(generator, arguments.dimensions) for _ in range(arguments.searches)]
             searches = [f"SELECT id FROM items ORDER BY embedding {operator} '{it}' LIMIT 10" for it in targets]
             (theirs, expected), (ours, found) = (search_cost(server, searches) for server in (postgres, quorate))
             if sorted(found) != sorted(expected):
                 raise peers.BenchmarkError(f"the servers find different rows with {operator}")
+            costs[name].append((theirs, ours))
+        worst = 0.0
+        for name, rounds in costs.items():
+            theirs, ours = (statistics.median(of_server) for of_server in zip(*rounds, strict=True))
             worst = max(worst, ours / theirs)
             print(f"| {name} | {theirs:.0f} | {ours:.0f} | {ours / theirs:.2f} |", flush=True)
     print(f"\nWithin {RATIO_MAX} times pgvector's CPU time: {peers.verdict(worst <= RATIO_MAX)}")
