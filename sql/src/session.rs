@@ -66,7 +66,6 @@ use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::format::FormatSettings;
-use crate::functions::user_type_name;
 use crate::parse::TransactionModes;
 use crate::settings::Settings;
 use crate::storage::{Database, Past};

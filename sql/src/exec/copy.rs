@@ -11,7 +11,6 @@ use super::triggers::Triggers;
 use super::{Run, SelectStream, StatementContext, StatementEnd, evaluate};
 use crate::answer::Column;
 use crate::cast::with_object_names;
-use crate::cast::{CastContext, cast};
 use crate::error::Error;
 use crate::format::copy::{CopyOptions, write_record};
 use crate::format::{Charset, copy_binary, encode_binary, encode_text};
@@ -21,7 +20,6 @@ use crate::logical::statement::CopyInPlan;
 use crate::parse::ddl::TriggerEvent;
 use crate::physical::select::SelectPlan;
 use crate::storage::Transaction;
-use crate::types::Type;
 use crate::value::{Row, Value};
 
 /// COPY FROM under way.

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use super::{Catalog, Index, Table, oids};
 use crate::collation::KeyOrder;
 use crate::error::Error;
-use crate::key;
 use crate::parse::ddl::{Indexed, PartitionBound, PartitionStrategy, RangeLimit};
 use crate::types::Type;
 use crate::value::Value;

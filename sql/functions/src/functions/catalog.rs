@@ -251,7 +251,7 @@ pub(super) fn encoding(_: Context<'_>, a: &[Value]) -> Result<Value> {
 }
 
 /// `shobj_description(oid, catalog)`. Only the comment on the session's own database is known.
-pub(super) fn shared_description(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
+pub(super) fn shared_description(context: &dyn EvalContext, a: &[Value]) -> Result<Value> {
     let is_own = oid(&a[0]) == context.database_oid() && a[1].as_str() == Some("pg_database");
     Ok(context.catalog().filter(|_| is_own).and_then(|catalog| catalog.acl().comment.as_deref()).into())
 }

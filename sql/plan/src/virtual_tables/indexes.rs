@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::relations::number;
-use super::{Definition, Sources, server, system_table, types, vector};
+use super::{Definition, Sources, server, system_table, vector};
 use crate::catalog::definition::index_definition;
 use crate::catalog::{Index, IndexKey, Role, Table};
 use crate::parse::ddl::Timing;

@@ -1,7 +1,7 @@
 //! Partitioned tables and indexes: `pg_inherits`, `pg_partitioned_table`, and the columns about them in other tables.
 
 use super::relations::number;
-use super::{Definition, Sources, server, system_table, types, vector};
+use super::{Definition, Sources, server, system_table, vector};
 use crate::catalog::Column;
 use crate::catalog::{Constraint, IndexKey, PartitionKey, Partitioning, Table, oids};
 use crate::parse::ddl::Indexed;

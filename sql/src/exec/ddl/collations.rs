@@ -11,7 +11,7 @@ use quorate_levels::Feature;
 use super::Editor;
 use crate::bind::expressions::collation::recorded_collation;
 use crate::bind::name_scope::Clause;
-use crate::catalog::{Index, Role, Table};
+use crate::catalog::{Index, Table};
 use crate::collation::{Collation, KeyOrder, require_icu_collation};
 use crate::error::Error;
 use crate::keywords::quote_ident;

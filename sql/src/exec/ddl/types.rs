@@ -1,7 +1,6 @@
 //! Changing the types of columns: all of one statement together, each new value from the old row.
 
 use super::Editor;
-use crate::bind::expressions::collation::recorded_collation;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Address, Column, Part, Table, admit_key};
 use crate::error::{Error, SqlState};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::attributes::{check_size, size};
-use crate::bind::expressions::collation::recorded_collation;
 use crate::catalog::{
     Catalog, CatalogType, Description, Labels, Object, SchemaName, Table, TypeDefinition, TypeKind, temporary,
 };

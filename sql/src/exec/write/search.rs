@@ -9,7 +9,7 @@ use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::exec::reader::RangeReader;
 use crate::exec::select::keep;
-use crate::exec::source::{Found, decode, read_rows};
+use crate::exec::source::{Found, read_rows};
 use crate::exec::{BATCH_ROWS, Frame, Meter, Reader};
 use crate::physical::statement::{ChangePlan, Search};
 use crate::storage::{Placement, ReadMode, RowLock, Transaction};

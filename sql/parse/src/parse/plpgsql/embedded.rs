@@ -2,7 +2,7 @@
 
 use sqlparser::ast::SetExpr;
 
-use super::lexer::{Kind, Lexeme};
+use super::lexer::Kind;
 use super::{BodyParser, IntoClause, Query, Sql, SqlId, StatementKind, Target, TypeClass};
 use crate::error::Error;
 use crate::parse::{Statement, parse_in};

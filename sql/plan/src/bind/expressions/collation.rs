@@ -12,7 +12,6 @@ use super::records::field;
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::level::RelationColumn;
-use crate::cast::CastContext;
 use crate::collation::require_icu_collation;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
