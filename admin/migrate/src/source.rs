@@ -154,6 +154,9 @@ impl Source {
                 'B'::text < 'a'::text AND 'a c'::text < 'ab'::text, EXISTS (SELECT FROM pg_largeobject_metadata)
             FROM pg_database d WHERE datname = current_database()";
         let [name, ctype, collation, provider, sorts_by_bytes, has_large_objects] = session.row(database).await?;
+        // These providers classify all of Unicode, whatever `datctype` says.
+        let is_unicode = provider == "i" || (provider == "b" && collation != "C");
+        let ctype = if is_unicode && matches!(&ctype[..], "C" | "POSIX") { "C.UTF-8".to_owned() } else { ctype };
         let collation = if provider == "i" { Collation::Icu(collation) } else { Collation::System(collation) };
         Ok(Source {
             tables: read_tables(&mut session).await?,

@@ -202,7 +202,7 @@ mod tests {
         for name in NAMES.into_iter().chain(["es-x-icu", "pl-x-icu", "tr-x-icu", "ja-x-icu", "zh-x-icu", "ru-x-icu"]) {
             hash.update(&sort_key(&everything, name).unwrap());
         }
-        assert_eq!((VERSION, hash.digest()), ("icu4x-2.4", 0));
+        assert_eq!((VERSION, hash.digest()), ("icu4x-2.4", 0x6445_6119_3a31_1cc0));
     }
 
     #[test]

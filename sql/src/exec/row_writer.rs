@@ -219,6 +219,9 @@ impl RowWriter {
             .filter(|_| !target.indexes.is_empty() || target.twins.is_some())
             .map(|record| record.key.clone());
         if let Some(record) = record {
+            if record.exclusive {
+                context.remembered.routines.note_new_key(&record.key);
+            }
             self.put(record, fate, transaction).await?;
         }
         if !target.indexes.is_empty() {

@@ -73,6 +73,7 @@ mod refusals;
 mod released;
 mod rest;
 mod routines;
+mod row_versions;
 mod rows_read;
 mod savepoints;
 mod schema_races;

@@ -240,6 +240,10 @@ impl Reader<'_> {
                 create.icu_locale = create.icu_locale.or_else(|| locale.clone());
                 // A language tag is no name for the other two.
                 locale = locale.filter(|name| language_of(name).is_ok());
+                // ICU classifies all of Unicode, whatever LC_CTYPE says.
+                if create.ctype.as_ref().or(locale.as_ref()).is_some_and(|name| name == "C" || name == "POSIX") {
+                    create.ctype = Some("C.UTF-8".to_owned());
+                }
             }
             // All its locales sort by bytes.
             Some("builtin") => {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::binder::{Binder, Typed};
+use super::expressions::collation::Collation;
 use super::expressions::domains::Declaration;
 use super::level::Relation;
 use super::routine_result::ResultType;
@@ -230,6 +231,7 @@ impl<'a> Binder<'a> {
     fn variable(&mut self, used: UsedVariable) -> Typed {
         let ty = used.field.zip(used.ty.fields()).map_or(&used.ty, |(ordinal, fields)| &fields[ordinal].ty).clone();
         let domain = self.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
+        let collation = used.field.and_then(|ordinal| self.attribute_collation(&used.ty, ordinal));
         let known = self.used_variables.iter().position(|known| *known == used);
         let number = known.unwrap_or(self.used_variables.len());
         if known.is_none() {
@@ -237,7 +239,11 @@ impl<'a> Binder<'a> {
             self.parameters.push(Some(ty.clone()));
         }
         let declaration = domain.map_or(Declaration::Unknown, Declaration::Domain);
-        Typed { declaration, ..Typed::new(Expr::Parameter(number), ty) }
+        Typed {
+            declaration,
+            collation: Collation::of_column(collation.as_ref()),
+            ..Typed::new(Expr::Parameter(number), ty)
+        }
     }
 
     fn find_record(&self, name: &ast::ObjectName) -> Option<UsedVariable> {

@@ -167,7 +167,7 @@ fn text_row(
 }
 
 fn field_value(text: &str, ty: &Type, session: &StatementContext) -> Result<Value, Error> {
-    if !ty.is_named_by_catalog() || ty.element().unwrap_or(ty).is_record() {
+    if !ty.is_named_by_catalog() {
         return decode_text(text, ty, &session.format);
     }
     let names = if ty.element().is_some() { Type::Text.array() } else { Type::Text };

@@ -72,7 +72,15 @@ impl Editor<'_> {
         for routine in affected.iter().filter_map(|id| after.routine(*id)) {
             // An attribute of a function in FROM would hide the parameter.
             let is_parameter = |name: &String| routine.parameters.iter().any(|it| it.name.as_ref() == Some(name));
-            let hides = changes.iter().any(|it| matches!(it, AttributeChange::Add(added) if is_parameter(&added.name)));
+            let statements = match &routine.body {
+                RoutineBody::Text(text) | RoutineBody::Return(text) => std::slice::from_ref(text),
+                RoutineBody::Atomic(statements) => statements,
+            };
+            let mut words =
+                statements.iter().flat_map(|text| text.split(|it: char| !it.is_alphanumeric() && it != '_'));
+            let has_from = words.any(|word| word.eq_ignore_ascii_case("from") || word.eq_ignore_ascii_case("using"));
+            let hides = has_from
+                && changes.iter().any(|it| matches!(it, AttributeChange::Add(added) if is_parameter(&added.name)));
             if !matches!(routine.body, RoutineBody::Text(_))
                 && (renames || hides || sql_routine::uses(routine, &after, &self.context).is_err())
             {

@@ -36,6 +36,8 @@ pub(crate) enum Position {
     Nowhere,
     /// The keys of the stored rows that the current row was made of.
     Row(Vec<Value>),
+    /// Another row has got the key of the current one.
+    Replaced,
     /// The cursor has outlived its transaction.
     Held,
 }
@@ -67,6 +69,8 @@ struct Cursor {
     rows: Arc<Vec<Row>>,
     /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
     position: usize,
+    /// The position at which another row got the key of the current one.
+    replaced_at: Option<usize>,
     may_scroll: bool,
     /// The number of savepoints made before it was opened.
     savepoints: u64,
@@ -120,7 +124,10 @@ impl Cursors {
         if let Some(declared) = self.declared(name) {
             return Ok(locked(&declared.position).clone());
         }
-        let Cursor { columns, rows, position, .. } = self.find(name)?;
+        let Cursor { columns, rows, position, replaced_at, .. } = self.find(name)?;
+        if *replaced_at == Some(*position) {
+            return Ok(Position::Replaced);
+        }
         let current = position.checked_sub(1).and_then(|at| rows.get(at));
         Ok(current.map_or(Position::Nowhere, |row| Position::Row(row[columns.len()..].to_vec())))
     }
@@ -159,6 +166,7 @@ impl RoutineState {
         let keys = match position {
             Position::Row(keys) => keys,
             Position::Nowhere => return Err(invalid("is not positioned on a row")),
+            Position::Replaced => return Err(invalid("is on a row whose primary key now belongs to another")),
             Position::Held => return Err(invalid("is held from a previous transaction")),
         };
         let below = catalog.tables_below(table);
@@ -174,6 +182,24 @@ impl RoutineState {
             }
             (None, _) => Err(invalid(&format!("is not a simply updatable scan of table \"{}\"", table.name))
                 .with_hint("Declare the cursor with FOR UPDATE.")),
+        }
+    }
+
+    /// The transaction gives a row this key. A cursor that is on the key must not take that row for its own.
+    pub(crate) fn note_new_key(&self, key: &[u8]) {
+        let Some(mut state) = self.state_if_used() else { return };
+        let has_key = |keys: &[Value]| keys.iter().any(|known| matches!(known, Value::Bytes(known) if **known == *key));
+        for cursor in state.cursors.declared.iter().filter_map(Weak::upgrade) {
+            let mut position = locked(&cursor.position);
+            if matches!(&*position, Position::Row(keys) if has_key(keys)) {
+                *position = Position::Replaced;
+            }
+        }
+        for cursor in state.cursors.open.values_mut() {
+            let current = cursor.position.checked_sub(1).and_then(|at| cursor.rows.get(at));
+            if current.is_some_and(|row| has_key(&row[cursor.columns.len()..])) {
+                cursor.replaced_at = Some(cursor.position);
+            }
         }
     }
 
@@ -230,7 +256,8 @@ impl Invocation<'_> {
             str::to_owned,
         );
         cursors.refuse_duplicate(&name)?;
-        let cursor = Cursor { columns, rows, position: 0, may_scroll: scroll != Some(false), savepoints };
+        let cursor =
+            Cursor { columns, rows, position: 0, replaced_at: None, may_scroll: scroll != Some(false), savepoints };
         cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }
@@ -262,7 +289,14 @@ mod tests {
     use super::*;
 
     fn cursor(may_scroll: bool) -> Cursor {
-        Cursor { columns: Arc::from([]), rows: Arc::new(vec![Row::new(); 3]), position: 0, may_scroll, savepoints: 0 }
+        Cursor {
+            columns: Arc::from([]),
+            rows: Arc::new(vec![Row::new(); 3]),
+            position: 0,
+            replaced_at: None,
+            may_scroll,
+            savepoints: 0,
+        }
     }
 
     #[test]

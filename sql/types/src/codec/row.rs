@@ -562,6 +562,17 @@ mod tests {
     }
 
     #[test]
+    fn a_version_follows_the_columns_and_changes_none() {
+        let (types, values) = sample();
+        let codec = RowCodec::new(types);
+        let (plain, row) =
+            (codec.encode(&values).unwrap(), codec.encode_version(&values, Some(Xid(0x0102_0304))).unwrap());
+        assert_eq!(row, [&[plain[0] | 0x40], &plain[1..], &[4, 3, 2, 1]].concat());
+        assert_eq!((xmin_of(&plain), xmin_of(&row)), (Xid::FROZEN, Xid(0x0102_0304)));
+        assert_eq!(codec.decode(&row), Ok(values));
+    }
+
+    #[test]
     fn the_layout_is_pinned() {
         let codec = RowCodec::new([Type::Int32, Type::Int32, Type::Int32, Type::Char(Some(84))]);
         let row =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::CastContext;
+use crate::types::{Field, UserKind, UserType};
 use quorate_sql_types::corrections::Correction;
 
 use crate::context::EvalContext;
@@ -13,7 +14,7 @@ use crate::functions::jsonpath::check_patterns;
 use crate::functions::registry::declared_cast;
 use crate::functions::user_types::{is_undefined, type_oid, user_type_name};
 use crate::parse::qualified::without_database;
-use crate::types::{Category, Extended, Field, Type};
+use crate::types::{Category, Extended, Type};
 use crate::value::{
     DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, Record, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY,
     USECS_PER_DAY, Value, check_timestamp, is_infinite, mismatch, split_timestamp, timestamp_from_parts,
@@ -82,8 +83,42 @@ fn convert_record(context: &dyn EvalContext, record: &Record, to: &Type, explici
     Ok(Value::record(to.clone(), fields.iter().enumerate().map(convert).collect::<Result<_, _>>()?))
 }
 
+/// The type with `text` in place of each `regclass` and `regtype` in it.
+fn with_text_for_names(ty: &Type) -> Type {
+    match (ty, ty.fields()) {
+        _ if !ty.is_named_by_catalog() => ty.clone(),
+        (Type::Array(element), _) => with_text_for_names(element).array(),
+        (Type::User(user), Some(fields)) => {
+            let fields = fields.iter().map(|field| Field::new(&field.name, with_text_for_names(&field.ty)));
+            Type::User(UserType { kind: UserKind::Composite(fields.collect()), ..UserType::clone(user) }.into())
+        }
+        (Type::Regclass | Type::Regtype, _) => Type::Text,
+        _ => ty.clone(),
+    }
+}
+
+/// The inverse of [`with_object_names`].
+fn look_up_names(context: &dyn EvalContext, value: &Value, to: &Type) -> Result<Value, Error> {
+    match (value, to.element(), to.fields()) {
+        _ if !to.is_named_by_catalog() => Ok(value.clone()),
+        (Value::Text(name), ..) => parse(context, name, to),
+        (Value::Array(array), Some(element), _) => {
+            Ok(array.map(element.clone(), |it| look_up_names(context, it, element))?.into())
+        }
+        (Value::Record(record), _, Some(fields)) => {
+            let values = record.values().iter().zip(fields).map(|(it, field)| look_up_names(context, it, &field.ty));
+            Ok(Value::record(to.clone(), values.collect::<Result<_, _>>()?))
+        }
+        _ => Ok(value.clone()),
+    }
+}
+
 /// Reads a literal by the input rules of its type; names of relations are looked up.
 fn parse(context: &dyn EvalContext, text: &str, to: &Type) -> Result<Value, Error> {
+    if to.element().unwrap_or(to).fields().is_some() && to.is_named_by_catalog() {
+        let with_names = crate::format::parse_value(text, &with_text_for_names(to), context.format())?;
+        return look_up_names(context, &with_names, to);
+    }
     if matches!(to, Type::Regclass) && !text.trim().bytes().all(|b| b.is_ascii_digit()) {
         if text.trim() == "-" {
             return Ok(Value::Oid(0));

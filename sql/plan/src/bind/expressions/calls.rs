@@ -269,6 +269,11 @@ impl Binder<'_> {
             arguments[0] = key_of(std::mem::replace(&mut arguments[0], Expr::Constant(Value::Null)), &ty, &order);
             return Ok(Typed::new(value_of_key(Expr::Function(Box::new(function), arguments), &ty), ty));
         }
+        if name == "width_bucket"
+            && let Some(order) = self.order_of(&collation, &function.arguments[0])?
+        {
+            arguments = arguments.into_iter().zip(&function.arguments).map(|(it, ty)| key_of(it, ty, &order)).collect();
+        }
         if matches!(name, "array_append" | "array_prepend") {
             for (argument, ty) in arguments.iter_mut().zip(&function.arguments) {
                 if let Type::Array(element) = ty {

@@ -134,6 +134,10 @@ fn is_collatable(ty: &Type) -> bool {
     matches!(ty.element().unwrap_or(ty).category(), Category::String | Category::Unknown)
 }
 
+fn not_collatable(ty: &Type) -> Error {
+    Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", ty.plain_name()))
+}
+
 /// The ICU collation that `COLLATE name` gives a value of type `ty`; `None` for byte order.
 ///
 /// # Errors
@@ -142,8 +146,7 @@ pub fn icu_collation(name: Option<&str>, ty: &Type) -> Result<Option<Arc<str>>, 
     let Some(name) = name.filter(|name| !is_byte_order(name)) else { return Ok(None) };
     require_icu_collation(name)?;
     if !is_collatable(ty) {
-        let message = format!("collations are not supported by type {}", ty.plain_name());
-        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        return Err(not_collatable(ty));
     }
     Ok(Some(name.into()))
 }
@@ -204,6 +207,10 @@ impl Binder<'_> {
         if typed.collation.0.is_none() && operands.0.is_some() {
             typed.collation = operands.passed_to(&typed.ty);
         }
+        // As in PostgreSQL, VALUE has the collation of the base type.
+        if self.binds_domain_check {
+            typed.collation.0.take_if(|derived| !derived.is_explicit);
+        }
         if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {
             typed.collation = Collation::default().unless(true);
         }
@@ -222,13 +229,25 @@ impl Binder<'_> {
             && self.context.default_collation().is_some()
     }
 
+    /// The collation of an attribute of a composite type, unless that is the default.
+    pub(crate) fn attribute_collation(&self, ty: &Type, index: usize) -> Option<Arc<str>> {
+        let Type::User(user) = ty else { return None };
+        self.catalog.type_by_oid(user.oid)?.object.shape()?.columns.get(index)?.collation.clone()
+    }
+
+    /// Whether a composite type has an attribute with a collation of its own, at any depth.
+    fn has_collated_attribute(&self, ty: &Type) -> bool {
+        let ty = ty.element().unwrap_or(ty);
+        let mut fields = ty.fields().filter(|_| matches!(ty, Type::User(_))).unwrap_or_default().iter().enumerate();
+        fields.any(|(index, field)| {
+            self.attribute_collation(ty, index).is_some() || self.has_collated_attribute(&field.ty)
+        })
+    }
+
     /// A field of a record, with its collation. An anonymous record does not tell which of its fields have one.
     pub(crate) fn collated_field(&self, record: &Typed, index: usize) -> Typed {
         let name = match &record.ty {
-            Type::User(user) => {
-                let shape = self.catalog.type_by_oid(user.oid).and_then(|found| found.object.shape());
-                shape.and_then(|shape| shape.columns.get(index)?.collation.clone())
-            }
+            Type::User(_) => self.attribute_collation(&record.ty, index),
             _ => record.collation.unless_byte_order().map(|_| INDETERMINATE.into()),
         };
         let value = field(record, index);
@@ -255,16 +274,16 @@ impl Binder<'_> {
         let (own, is_record) = (collation.icu()?, ty.element().unwrap_or(ty).is_record());
         let default = || self.context.default_collation().filter(|_| has_collated_strings(ty));
         match collation.0.as_deref().filter(|derived| &*derived.name != DEFAULT) {
-            None => Ok(default()),
-            Some(_) if is_record && own.is_some() => Err(Error::unsupported(
+            None if !is_record || !self.has_collated_attribute(ty) => Ok(default()),
+            _ if is_record && own.is_some() => Err(Error::unsupported(
                 format_args!("ordering values of type {} by an ICU collation", ty.plain_name()),
                 "Order by a text expression, or add COLLATE \"C\".",
             )),
-            Some(_) if is_record && default().is_some() => Err(Error::unsupported(
-                "ordering records that mix byte order and the default collation",
+            _ if is_record && default().is_some() => Err(Error::unsupported(
+                "ordering records that mix the default collation with another",
                 "Order by their fields.",
             )),
-            Some(_) => Ok(own.filter(|_| is_collatable(ty)).cloned()),
+            _ => Ok(own.filter(|_| is_collatable(ty)).cloned()),
         }
     }
 
@@ -274,6 +293,7 @@ impl Binder<'_> {
     /// 42804 for COLLATE on a type without collations; 42P22 if the operands of the key disagree.
     pub fn order_of_key(&self, key: &Typed, written: Option<&str>) -> Result<Option<Arc<str>>, Error> {
         match written {
+            Some(_) if !is_collatable(&key.ty) => Err(not_collatable(&key.ty)),
             Some(DEFAULT) => self.order_of(&Collation::default(), &key.ty),
             Some(name) => icu_collation(Some(name), &key.ty),
             None if key.ty.is_record() => Ok(None),

@@ -43,7 +43,7 @@ impl Keys {
     }
 
     /// The key that an expression refers to: of equal keys, that of the first output column.
-    fn find(&self, expr: &Expr) -> Option<usize> {
+    pub(super) fn find(&self, expr: &Expr) -> Option<usize> {
         (0..self.exprs.len()).filter(|n| same(&self.exprs[*n], expr)).min_by_key(|n| self.outputs[*n])
     }
 }

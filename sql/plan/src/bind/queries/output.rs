@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, SelectItem};
 
+use super::grouping::Keys;
 use super::untyped::UntypedColumns;
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
@@ -192,13 +193,15 @@ impl Binder<'_> {
     pub(crate) fn collated_keys(
         &mut self,
         items: Vec<(SortKey, Collation)>,
+        groups: Option<&Keys>,
         output: &mut Output,
     ) -> Result<Vec<SortKey>, Error> {
         let mut keys = Vec::with_capacity(items.len());
         for (mut key, collation) in items {
             if !output.keyed.contains(&key.place) && self.order_of(&collation, &output.types[key.place])?.is_some() {
                 let value = Typed::new(output.exprs[key.place].clone(), output.types[key.place].clone());
-                let is_volatile = value.expr.is_volatile() || value.expr.must_await();
+                let is_grouped = groups.is_some_and(|groups| groups.find(&value.expr).is_some());
+                let is_volatile = !is_grouped && (value.expr.is_volatile() || value.expr.must_await());
                 let sortable = self.sortable(value, &collation)?;
                 if is_volatile {
                     (output.exprs[key.place], output.types[key.place]) = (sortable.expr, sortable.ty);

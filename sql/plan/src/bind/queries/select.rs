@@ -146,9 +146,10 @@ impl Binder<'_> {
         if distinct {
             output.types.iter().try_for_each(|ty| require_comparable(ty, "an equality operator"))?;
         }
-        let order_by = self.collated_keys(order_by, &mut output)?;
-        keyed.extend(output.keyed.iter().filter(|place| **place < visible));
         let keys = self.group_keys(select, &output)?;
+        let order_by = self.collated_keys(order_by, keys.as_ref(), &mut output)?;
+        keyed.extend(output.keyed.iter().filter(|place| **place < visible));
+
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &order_by)?;
         let condensed = keys.is_some() || !self.level.aggregates.is_empty() || distinct || on.is_some();
@@ -320,7 +321,7 @@ impl Binder<'_> {
             types: columns.iter().map(|column| column.ty.clone()).collect(),
             ..Output::default()
         };
-        let keys = self.collated_keys(keys, &mut output)?;
+        let keys = self.collated_keys(keys, None, &mut output)?;
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &keys)?;
         if output.exprs.len() > columns.len() {

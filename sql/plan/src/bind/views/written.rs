@@ -224,7 +224,10 @@ impl Binder<'_> {
         select.projection.iter().try_for_each(|item| self.select_item(item, &mut output))?;
         let condition = select.selection.as_ref().map(|it| self.bind_condition(it, Clause::Where)).transpose()?;
         if self.level.uses_key() {
-            return Err(Error::unsupported("writing through a view that uses ctid of a table without a key", ""));
+            return Err(Error::unsupported(
+                "writing through a view that uses xmin, or ctid of a table without a key",
+                "Name the table.",
+            ));
         }
         below.layers[0].read = named.positions();
         Ok((output.exprs.into_iter().map(shareable).collect(), conjuncts(condition)))

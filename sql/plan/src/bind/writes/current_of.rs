@@ -13,6 +13,7 @@ use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, Body};
+use crate::key;
 use crate::logical::expression::Expr;
 use crate::parse::fold;
 use crate::types::{Extended, Type};
@@ -30,6 +31,8 @@ fn current_key(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, 
     };
     let key = context.cursor_key(cursor, table)?;
     match arguments[2].as_i64().and_then(|ordinal| usize::try_from(ordinal).ok()) {
+        // With ONLY, the row may be that of a child.
+        Some(_) if key::storage_id(&key) != Some(table.storage_id) => Ok(Value::Null),
         Some(ordinal) => Ok(table.key_values(&key)?.swap_remove(ordinal)),
         None => Ok(Value::Bytes(key)),
     }
