@@ -287,6 +287,8 @@ impl<'a> Changes<'a> {
         if self.has_effects {
             Box::pin(self.writer().write_held(transaction)).await?;
         }
+        let versions_at = self.returning.and_then(|returning| returning.versions_at);
+        let moved_row = versions_at.and_then(|_| self.moved_row.clone());
         if self.partitions.is_some() {
             Box::pin(self.leave_partition(old.as_mut().map(|old| &mut old.row), new.as_mut(), transaction)).await?;
         }
@@ -298,8 +300,14 @@ impl<'a> Changes<'a> {
             Box::pin(row_checks::check_row(self.checks, CheckStage::AfterWrite, new, self.run, transaction)).await?;
         }
         self.written.count += 1;
-        if let (Some(returning), Some(mut row)) = (self.returning, new.or(old.map(|old| old.row))) {
+        let old = old.map(|old| old.row).or(moved_row);
+        let versions = versions_at.map(|at| (at, row_versions([old.as_ref(), new.as_ref()])));
+        if let (Some(returning), Some(mut row)) = (self.returning, new.or(old)) {
             row.extend(beside);
+            if let Some((at, versions)) = versions {
+                row.resize(at, Value::Null);
+                row.extend(versions);
+            }
             let output = self.evaluate(&returning.output, &row, transaction).await?;
             // The rows of a CTE are bounded by the session's memory alone, so that a table can be moved.
             self.held += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
@@ -373,6 +381,19 @@ impl<'a> Changes<'a> {
             None => Ok(()),
         }
     }
+}
+
+/// The old and the new row, as [`Returning::versions_at`] describes them.
+fn row_versions(versions: [Option<&Row>; 2]) -> Row {
+    let width = versions.iter().flatten().next().map_or(0, |row| row.len());
+    let mut values = Row::with_capacity(2 * (width + 1));
+    for version in versions {
+        match version {
+            Some(row) => values.extend(row.iter().cloned().chain([Value::Bool(true)])),
+            None => values.resize(values.len() + width + 1, Value::Null),
+        }
+    }
+    values
 }
 
 /// INSERT.

@@ -196,6 +196,10 @@ pub struct Level {
     pub grouping: bool,
     /// Whether FROM is certain to give no rows.
     pub void: bool,
+    /// The relations for the old and the new row of RETURNING, which come last.
+    pub(crate) row_versions: std::ops::Range<usize>,
+    /// Whether the first relation is the target of MERGE.
+    pub(crate) is_of_merge: bool,
 }
 
 impl Level {
@@ -221,6 +225,8 @@ impl Level {
             sets: Vec::new(),
             grouping: false,
             void: false,
+            row_versions: 0..0,
+            is_of_merge: false,
         }
     }
 
@@ -267,7 +273,7 @@ impl Level {
         name: &str,
     ) -> Result<Vec<Star>, Error> {
         let (mut found, mut tables) = (Vec::new(), 0);
-        for relation in self.visible() {
+        for relation in self.nameable(qualifier.is_some()) {
             let candidate = &self.relations[relation];
             let is_meant = qualifier.is_none_or(|(schema, table)| {
                 candidate.alias == *table && schema.is_none_or(|schema| candidate.schema.as_ref() == Some(schema))
@@ -323,11 +329,16 @@ impl Level {
 
     /// The relations that names may mean, by their places in FROM.
     pub(crate) fn visible(&self) -> std::ops::Range<usize> {
-        self.scope.relations.clone().unwrap_or(0..self.relations.len())
+        self.scope.relations.clone().unwrap_or(0..self.relations.len() - self.row_versions.len())
+    }
+
+    /// As [`Level::visible`]. A reference that `has_relation_name` may also mean a row version of RETURNING.
+    pub(crate) fn nameable(&self, has_relation_name: bool) -> impl Iterator<Item = usize> + use<> {
+        self.visible().chain(if has_relation_name { self.row_versions.clone() } else { 0..0 })
     }
 
     pub(crate) fn is_visible(&self, schema: Option<&String>, alias: &str) -> bool {
-        self.visible()
+        self.nameable(true)
             .map(|place| &self.relations[place])
             .any(|relation| relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema))
             || (schema.is_none() && self.join_named(alias).is_some())
@@ -342,6 +353,10 @@ impl Level {
         overlay.reads.iter().for_each(|(named, columns)| named.note(columns.iter().copied()));
         let mut value = overlay.values[column].clone();
         value.map_columns(&mut |base| self.hidden_place(relation, base, position));
+        if self.row_versions.contains(&relation) && !matches!(value, Expr::Column(_)) {
+            let branches = vec![(Expr::Column(self.presence_place(relation)), value)];
+            return Expr::Case { branches, otherwise: Box::new(crate::logical::conditions::null()) };
+        }
         value
     }
 

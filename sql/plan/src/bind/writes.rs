@@ -12,4 +12,5 @@ pub(crate) mod values;
 
 mod merge;
 mod parts;
+mod returning;
 mod target;

@@ -189,8 +189,11 @@ pub enum CheckStage {
 /// RETURNING.
 #[derive(Clone, Debug)]
 pub struct Returning {
-    /// Over the whole row, in the table's order.
+    /// Over the whole row, followed by the columns that it needs of other relations.
     pub output: Vec<Expr>,
+    /// Where the old and then the new version of the row follow, if it needs them. Each is a whole row and the value
+    /// true, or as many NULLs.
+    pub versions_at: Option<usize>,
     /// The columns of the result.
     pub columns: Arc<[Column]>,
 }

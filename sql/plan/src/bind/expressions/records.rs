@@ -145,7 +145,7 @@ impl Binder<'_> {
                 let relation = &level.relations[*n];
                 relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema)
             };
-            let mut row = match (level.visible().find(is_named), level.join_named(alias)) {
+            let mut row = match (level.nameable(true).find(is_named), level.join_named(alias)) {
                 (Some(relation), _) => level.whole_row(relation, self.catalog, self.selects_fields, position),
                 (None, Some(join)) if schema.is_none() => level.joined_row(join, position),
                 _ => continue,

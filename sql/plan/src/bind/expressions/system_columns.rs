@@ -101,7 +101,7 @@ impl Binder<'_> {
                 && !level.is_behind_alias(*at)
                 && alias.is_none_or(|alias| relation.alias == *alias)
         };
-        let relation = match level.visible().filter(is_candidate).collect::<Vec<_>>()[..] {
+        let relation = match level.nameable(alias.is_some()).filter(is_candidate).collect::<Vec<_>>()[..] {
             [] => return Ok(None),
             [relation] => relation,
             _ => {
@@ -117,6 +117,9 @@ impl Binder<'_> {
         };
         let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
         match (name, table, &self.returned_xmax) {
+            _ if level.row_versions.contains(&relation) && !matches!(name, "ctid" | "tableoid") => {
+                Err(Error::unsupported(format_args!("the system column {name} of OLD or NEW"), "").located(position))
+            }
             // The present bounds need not be those of the snapshot.
             ("tableoid", Some(table), _)
                 if (table.is_partitioned() || table.has_children()) && !self.pasts.is_empty() =>

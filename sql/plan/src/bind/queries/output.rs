@@ -1,7 +1,5 @@
 //! The select list: its columns, their names, and the hidden columns that sort keys need.
 
-use std::sync::Arc;
-
 use sqlparser::ast::{self, SelectItem};
 
 use super::grouping::Keys;
@@ -142,24 +140,6 @@ impl Binder<'_> {
         }
         output.push(bound, ty, column);
         Ok(())
-    }
-
-    /// The output of RETURNING.
-    ///
-    /// # Errors
-    /// As for a select list.
-    pub fn returning(&mut self, items: &[SelectItem]) -> Result<(Vec<Expr>, Arc<[Column]>), Error> {
-        let mut output = Output::default();
-        for item in items {
-            self.within(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
-        }
-        if output.exprs.iter().any(Expr::is_relational) {
-            return Err(Error::unsupported(
-                "a correlated subquery in RETURNING",
-                "Read the value with a separate SELECT.",
-            ));
-        }
-        Ok((output.exprs, output.columns.into()))
     }
 
     /// The keys of ORDER BY with their collations, which [`Binder::collated_keys`] applies.

@@ -263,8 +263,9 @@ impl Binder<'_> {
     ) -> Result<Returning, Error> {
         self.level = Level::new(Some(self.written_relation(table, alias)), Clause::Returning);
         self.level.use_all();
-        let (output, columns) = self.returning(items)?;
-        Ok(Returning { output, columns })
+        // Keeps the place after the row free for `xmax`.
+        self.level.used.push(crate::bind::level::Used { relation: 0, column: 0, position: None });
+        self.returning(items, table.columns.len())
     }
 
     /// The table whose rows a statement changes. MERGE has no `event`.
@@ -415,7 +416,7 @@ impl Binder<'_> {
         others: Others,
         filter: Option<Expr>,
         new_row: Option<Vec<Expr>>,
-        returning: Option<Returning>,
+        mut returning: Option<Returning>,
         checks: Vec<BoundCheck>,
     ) -> Result<BoundChange, Error> {
         let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
@@ -431,25 +432,7 @@ impl Binder<'_> {
         let mut output: Vec<(Expr, Type)> = old.iter().map(|column| Expr::Column(*column)).zip(types.clone()).collect();
         let is_update = new_row.is_some();
         output.extend(new_row.into_iter().flatten().zip(types));
-        // RETURNING is over the row as it is afterwards, which is whole, and behind it what it wants of the other relations.
-        let mut others: Vec<usize> = Vec::new();
-        let returning = returning.map(|mut returning| {
-            for expr in &mut returning.output {
-                expr.map_columns(&mut |place| {
-                    let used = self.level.used[place];
-                    if used.relation == 0 {
-                        return used.column;
-                    }
-                    let known = others.iter().position(|other| *other == place);
-                    table.columns.len()
-                        + known.unwrap_or_else(|| {
-                            others.push(place);
-                            others.len() - 1
-                        })
-                });
-            }
-            returning
-        });
+        let others = returning.as_mut().map(|it| self.place_beside(it, table.columns.len())).unwrap_or_default();
         output.extend(others.iter().map(|place| (Expr::Column(*place), self.level.column_at(*place).1.ty.clone())));
         output.extend(address.map(row_xmin));
         output.extend(key.map(|place| (row_key(place, self.reads_xmin), Type::Bytea)));
@@ -481,15 +464,9 @@ impl Binder<'_> {
             Some(_) => conjunction(self.with_view_conditions(conjuncts(filter))?),
             None => filter,
         };
-        let returning = match returning {
-            Some(items) => {
-                self.returns_updated_rows = new_row.is_some();
-                let (output, columns) = self.returning(items)?;
-                self.returns_updated_rows = false;
-                Some(Returning { output, columns })
-            }
-            None => None,
-        };
+        self.returns_updated_rows = new_row.is_some();
+        let returning = returning.map(|items| self.returning(items, table.columns.len())).transpose()?;
+        self.returns_updated_rows = false;
         let WritePolicies { filter: policies, mut checks, .. } = self.change_policies(&table, new_row.is_some())?;
         checks.extend(self.view_checks(&table)?);
         let has_calls = !self.routines.is_empty();

@@ -155,7 +155,7 @@ impl Printer<'_> {
             let is_named = |at: &usize| {
                 level.relations[*at].alias == alias && (schema.is_none() || level.relations[*at].schema == schema)
             };
-            level.visible().find(is_named).map(|relation| names.alias(relation)).or_else(|| {
+            level.nameable(true).find(is_named).map(|relation| names.alias(relation)).or_else(|| {
                 let join = level.join_named(&alias)?;
                 Some(quote_ident(names.joins.get(&join).map_or(&alias, |join| &join.alias)))
             })

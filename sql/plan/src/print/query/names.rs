@@ -196,6 +196,23 @@ impl Printer<'_> {
         Some(())
     }
 
+    /// Names the old and the new row of RETURNING. Returns the WITH clause that gives these names, if one is needed.
+    pub(super) fn name_row_versions(&mut self) -> Option<String> {
+        let (level, mut options) = (&self.binder.level, Vec::new());
+        let names = self.layout.as_mut()?.levels.last_mut()?;
+        for (relation, word) in level.row_versions.clone().zip(["OLD", "NEW"]) {
+            let written = &level.relations[relation].alias;
+            let alias = if written.is_empty() { String::new() } else { unique(written, |it| names.has_alias(it)) };
+            if !alias.is_empty() && alias != word.to_lowercase() {
+                options.push(format!("{word} AS {}", quote_ident(&alias)));
+            }
+            let columns = (0..).map(|column| Star::Column { relation, column });
+            names.columns.extend(columns.zip(names.relations.first()?.columns.iter().cloned()));
+            names.relations.push(ItemNames { alias, ..ItemNames::default() });
+        }
+        Some(if options.is_empty() { String::new() } else { format!("WITH ({}) ", options.join(", ")) })
+    }
+
     fn free_alias(&self, wanted: &str, names: &LevelNames) -> Option<String> {
         let around = self.layout.as_ref()?.levels.split_last()?.1;
         Some(unique(wanted, |alias| around.iter().chain([names]).any(|level| level.has_alias(alias))))

@@ -144,7 +144,8 @@ impl Printer<'_> {
 
     fn returning(&mut self, written: Option<&[ast::SelectItem]>) -> Option<String> {
         let Some(written) = written else { return Some(String::new()) };
-        let mut items = Vec::new();
+        let written = self.binder.enter_returning(written).ok()?;
+        let (options, mut items) = (self.name_row_versions()?, Vec::new());
         for item in written {
             self.select_item(item, &[], &mut items)?;
         }
@@ -155,7 +156,7 @@ impl Printer<'_> {
                 format!("{} AS {}", item.text, quote_ident(&item.name))
             }
         });
-        Some(format!(" RETURNING {}", Vec::from_iter(texts).join(", ")))
+        Some(format!(" RETURNING {options}{}", Vec::from_iter(texts).join(", ")))
     }
 
     /// A column that is assigned, with its fields and subscripts.

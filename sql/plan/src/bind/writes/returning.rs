@@ -1,0 +1,125 @@
+//! Binds RETURNING, with the old and the new version of the row and `merge_action()`.
+//!
+//! The two versions are the last relations of the level. They are copies of the target's relation, so naming their
+//! columns needs the same privileges and policies. Only a qualified name or a whole-row reference can mean them.
+
+use sqlparser::ast::SelectItem;
+
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::level::Relation;
+use crate::bind::name_scope::Clause;
+use crate::bind::queries::output::Output;
+use crate::error::{Error, SqlState};
+use crate::logical::expression::Expr;
+use crate::logical::statement::Returning;
+use crate::parse::split_returning;
+use crate::types::Type;
+use crate::value::Value;
+
+fn correlated() -> Error {
+    Error::unsupported("a correlated subquery in RETURNING", "Read the value with a separate SELECT.")
+}
+
+impl Binder<'_> {
+    /// Whether a name is that of a relation of the statement.
+    fn is_relation_name(&self, name: &str) -> bool {
+        self.level.is_visible(None, name)
+    }
+
+    /// Whether a name is that of a routine's variable, or qualifies one that is named like a column of the target.
+    fn is_variable_name(&self, name: &str) -> bool {
+        self.visible_variables().is_some_and(|variables| {
+            let qualifies = |column: &str| variables.resolve(&[name.to_owned(), column.to_owned()]).is_some();
+            variables.resolve(&[name.to_owned()]).is_some()
+                || self.level.relations[0].shown_columns().iter().any(|column| qualifies(&column.name))
+        })
+    }
+
+    /// Makes the level that of RETURNING, and returns the items after its WITH. A version whose default name has
+    /// another meaning gets no name.
+    pub(crate) fn enter_returning<'i>(&mut self, items: &'i [SelectItem]) -> Result<&'i [SelectItem], Error> {
+        let (aliases, items) = split_returning(items)?;
+        let mut given = aliases.iter().flatten();
+        if let Some(name) = given.find(|name| self.is_relation_name(name) || aliases[0] == aliases[1]) {
+            let message = format!("table name \"{name}\" specified more than once");
+            return Err(Error::new(SqlState::DUPLICATE_ALIAS, message));
+        }
+        let is_free = |name: &&str| {
+            !self.is_relation_name(name)
+                && !self.is_variable_name(name)
+                && aliases.iter().flatten().all(|it| it != name)
+        };
+        let defaults = ["old", "new"].map(|name| Some(name).filter(is_free).unwrap_or_default());
+        let level = &mut self.level;
+        let first = level.relations.len();
+        for (alias, default) in aliases.into_iter().zip(defaults) {
+            let alias = alias.unwrap_or_else(|| default.to_owned());
+            level.relations.push(Relation { alias, schema: None, ..level.relations[0].clone() });
+        }
+        level.row_versions = first..first + 2;
+        level.nullable.extend(first..first + 2);
+        if level.is_of_merge {
+            // The columns of the source come first in `*`.
+            level.star.rotate_left(level.relations[0].visible_columns().len());
+        }
+        Ok(items)
+    }
+
+    /// Binds RETURNING over the columns that the level uses. The target has `width` columns.
+    pub(super) fn returning(&mut self, items: &[SelectItem], width: usize) -> Result<Returning, Error> {
+        let mut output = Output::default();
+        for item in self.enter_returning(items)? {
+            self.within(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
+        }
+        if output.exprs.iter().any(Expr::is_relational) {
+            return Err(correlated());
+        }
+        let (level, mut versions_at) = (&self.level, None);
+        for expr in &mut output.exprs {
+            expr.map_columns(&mut |place| {
+                let used = level.used[place];
+                let Some(version) = used.relation.checked_sub(level.row_versions.start) else { return place };
+                *versions_at.insert(level.used.len()) + version * (width + 1) + used.column.min(width)
+            });
+        }
+        Ok(Returning { output: output.exprs, columns: output.columns.into(), versions_at })
+    }
+
+    /// Makes RETURNING refer to the whole row, followed by the columns of other relations. Returns their places in the
+    /// level.
+    pub(super) fn place_beside(&self, returning: &mut Returning, width: usize) -> Vec<usize> {
+        let mut beside: Vec<usize> = Vec::new();
+        for expr in &mut returning.output {
+            expr.map_columns(&mut |place| {
+                if returning.versions_at.is_some_and(|first| place >= first) {
+                    return place;
+                }
+                let used = self.level.used[place];
+                if used.relation == 0 {
+                    return used.column;
+                }
+                let known = beside.iter().position(|other| *other == place).unwrap_or(beside.len());
+                beside.extend((known == beside.len()).then_some(place));
+                width + known
+            });
+        }
+        beside
+    }
+
+    /// `merge_action()`, which follows from the versions that the row has.
+    pub(crate) fn merge_action(&mut self) -> Result<Typed, Error> {
+        let admits = |level: &crate::bind::level::Level| level.is_of_merge && !level.row_versions.is_empty();
+        if self.outer.iter().any(admits) {
+            return Err(correlated());
+        }
+        if !admits(&self.level) {
+            return Err(Error::syntax("MERGE_ACTION() can only be used in the RETURNING list of a MERGE command"));
+        }
+        let word = |word: &str| Expr::Constant(Value::text(word));
+        let branches = self.level.row_versions.clone().zip(["INSERT", "DELETE"]).map(|(version, action)| {
+            let operand = Box::new(Expr::Column(self.level.presence_place(version)));
+            (Expr::IsNull { operand, negated: false }, word(action))
+        });
+        Ok(Typed::new(Expr::Case { branches: branches.collect(), otherwise: Box::new(word("UPDATE")) }, Type::Text))
+    }
+}
