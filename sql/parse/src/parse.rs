@@ -77,7 +77,7 @@ pub use ddl::Ddl;
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
 pub use insert::Insert;
 pub use json_members::json_member;
-pub use merge::{Merge, MergeAction, MergeClause};
+pub use merge::{Merge, MergeAction, MergeClause, MergeMatch};
 pub use modifying::{has_modifying_cte, is_modifying, modifying_statement};
 pub use nested_clauses::FrameExclusion;
 pub use returning::split_returning;

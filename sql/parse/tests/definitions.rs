@@ -74,7 +74,7 @@ fn search_and_cycle_follow_their_cte() {
 
 #[test]
 fn a_conflict_target_in_a_cte_may_have_expressions() {
-    let Statement::Insert(insert) = modifying_statement(&ctes(UPSERT)[0].query, "WITH").unwrap() else { panic!() };
+    let Statement::Insert(insert) = modifying_statement(&ctes(UPSERT)[0].query).unwrap() else { panic!() };
     let arbiter = insert.arbiter.unwrap();
     assert_eq!((arbiter.keys.len(), arbiter.predicate.is_some()), (2, true));
 }

@@ -6,9 +6,12 @@
 
 use std::collections::HashSet;
 
+use bytes::Bytes;
+
 use super::collected::Collected;
 use super::locking::{key_of_seen, lock_seen};
 use super::parts::is_self_modified;
+use super::source::Found;
 use super::write::{Changes, Written};
 use super::{Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
@@ -16,7 +19,7 @@ use crate::error::{Error, SqlState};
 use crate::logical::routine_call::Calls as _;
 use crate::logical::statement::RowAction;
 use crate::physical::statement::MergePlan;
-use crate::storage::{RowLock, Transaction};
+use crate::storage::{Placement, RowLock, Transaction};
 use crate::value::{Row, Value};
 
 /// MERGE.
@@ -30,7 +33,7 @@ pub async fn merge(
     mut end: Option<&mut StatementEnd>,
 ) -> Result<Written, Error> {
     let table = &plan.target.table;
-    let mut changes = Changes::new(plan.target.clone(), None, run).calling(plan);
+    let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
     if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
@@ -42,7 +45,8 @@ pub async fn merge(
     let mut stream = SelectStream::new(&plan.rows, run)?;
     while let Some(rows) = stream.next(&plan.rows, run, transaction).await? {
         for row in rows.into_iter().filter(|row| action_of(row) != RowAction::Nothing) {
-            if action_of(&row) != RowAction::Insert {
+            // The rows of a view with INSTEAD OF triggers have no keys.
+            if action_of(&row) != RowAction::Insert && table.has_storage() {
                 let key = key_of(&row)?;
                 if !seen.insert(key.clone()) {
                     return Err(second_time());
@@ -82,7 +86,7 @@ async fn apply(
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
     let parts = spool.into_parts()?;
-    for part in &parts {
+    for part in parts.iter().filter(|_| table.has_storage()) {
         let mut rows = part.rows()?;
         rows.retain(|row| action_of(row) != RowAction::Insert);
         let seen: Vec<&[Value]> = rows.iter().map(|row| &row[..width]).collect();
@@ -97,11 +101,16 @@ async fn apply(
         for mut row in part.rows()? {
             check_interrupt()?;
             let action = action_of(&row);
-            let key = (action != RowAction::Insert).then(|| key_of(&row)).transpose()?;
+            let key = (action != RowAction::Insert && table.has_storage()).then(|| key_of(&row)).transpose()?;
+            let beside = row.split_off(2 * width + 1);
             row.truncate(2 * width);
             let new = Some(row.split_off(width)).filter(|_| action != RowAction::Delete);
-            let old = key.map(|key| changes.found(&plan.access, key, row));
-            changes.make(old.transpose()?, new, Row::new(), transaction).await?;
+            let old = match key {
+                Some(key) => Some(changes.found(&plan.access, key, row)?),
+                None if action == RowAction::Insert => None,
+                None => Some(Found::of_row(Placement::AllSlots, Bytes::new(), row)),
+            };
+            changes.make(old, new, beside, transaction).await?;
         }
         yield_now().await;
     }

@@ -276,7 +276,8 @@ pub(crate) async fn perform(
             Ok(Outcome::Written(written.rows, CommandTag::counted(plan.body.command(), written.count)))
         }
         Body::Merge(plan) => {
-            Ok(Outcome::Done(CommandTag::counted("MERGE", Box::pin(merge(plan, run, transaction, None)).await?.count)))
+            let written = Box::pin(merge(plan, run, transaction, None)).await?;
+            Ok(Outcome::Written(written.rows, CommandTag::counted("MERGE", written.count)))
         }
         Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
         Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),

@@ -1,10 +1,10 @@
-//! INSERT, UPDATE and DELETE where the library parses them as a query: in WITH and in COPY.
+//! INSERT, UPDATE, DELETE and MERGE where the library parses them as a query: in WITH and in COPY.
 
 use sqlparser::ast::{self, SetExpr};
 
 use super::syntax::DeepCopy;
 use super::{Insert, Statement, parse, stored};
-use crate::error::{Error, SqlState};
+use crate::error::Error;
 
 /// Whether the query is a data-modifying statement.
 pub fn is_modifying(query: &ast::Query) -> bool {
@@ -16,11 +16,11 @@ pub fn has_modifying_cte(query: &ast::Query) -> bool {
     query.with.iter().flat_map(|with| &with.cte_tables).any(|cte| is_modifying(&cte.query))
 }
 
-/// The statement that a query [is](is_modifying), without its WITH clause. `place` names where it stands.
+/// The statement that a query [is](is_modifying), without its WITH clause.
 ///
 /// # Errors
-/// 0A000 for MERGE.
-pub fn modifying_statement(query: &ast::Query, place: &str) -> Result<Statement, Error> {
+/// 42601.
+pub fn modifying_statement(query: &ast::Query) -> Result<Statement, Error> {
     match &*query.body {
         SetExpr::Insert(ast::Statement::Insert(syntax)) => {
             let mut insert = Insert { syntax: syntax.deep_copy(), arbiter: None };
@@ -44,6 +44,9 @@ pub fn modifying_statement(query: &ast::Query, place: &str) -> Result<Statement,
         }
         SetExpr::Update(ast::Statement::Update(update)) => Ok(Statement::Update(Box::new(update.deep_copy()))),
         SetExpr::Delete(ast::Statement::Delete(delete)) => Ok(Statement::Delete(Box::new(delete.deep_copy()))),
-        _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("MERGE not supported in {place}"))),
+        SetExpr::Merge(ast::Statement::Merge(merge)) => {
+            Ok(Statement::Merge(Box::new(super::Merge::of_syntax(merge.deep_copy())?)))
+        }
+        _ => Err(Error::internal("the query modifies no data")),
     }
 }

@@ -194,6 +194,7 @@ macro_rules! deep_copy {
 }
 
 deep_copy! {
-    ast::AccessExpr, ast::DataType, ast::Delete, Expr, ast::Insert, ast::NamedWindowDefinition, ast::ObjectName,
-    ast::Query, ast::SetExpr, ast::TableWithJoins, ast::Update, ast::Values, ast::WindowSpec,
+    ast::AccessExpr, ast::DataType, ast::Delete, Expr, ast::Insert, ast::Merge,
+    ast::NamedWindowDefinition, ast::ObjectName, ast::Query, ast::SetExpr, ast::TableWithJoins, ast::Update,
+    ast::Values, ast::WindowSpec,
 }

@@ -86,12 +86,14 @@ pub enum ChangedRows {
 #[derive(Clone, Debug)]
 pub struct BoundMerge {
     pub target: Arc<Target>,
-    /// Its columns are the whole old row, the whole new row, the index of the WHEN clause that applies or NULL, and
-    /// last the old row's key if [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
+    /// Its columns are the whole old row, the whole new row, the index of the WHEN clause that applies or NULL, the
+    /// other columns of RETURNING, and last the old row's key if
+    /// [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
     pub rows: BoundQuery,
     /// By WHEN clause.
     pub actions: Vec<RowAction>,
     pub checks: Vec<BoundCheck>,
+    pub returning: Option<Returning>,
 }
 
 /// A condition of a policy or a view that new rows must meet.
@@ -112,6 +114,7 @@ impl BoundStatement {
             BoundStatement::Select(query) => return Some(query.columns.clone()),
             BoundStatement::Insert(insert) => insert.returning.as_ref(),
             BoundStatement::Change(change) => change.returning.as_ref(),
+            BoundStatement::Merge(merge) => merge.returning.as_ref(),
             _ => None,
         };
         returning.map(|returning| returning.columns.clone())

@@ -135,9 +135,10 @@ impl Optimizer<'_, '_> {
         Ok(plan)
     }
 
-    fn merge(&mut self, BoundMerge { target, rows, actions, checks }: BoundMerge) -> Result<MergePlan, Error> {
+    fn merge(&mut self, merge: BoundMerge) -> Result<MergePlan, Error> {
+        let BoundMerge { target, rows, actions, checks, returning } = merge;
         let (checks, access) = (self.row_checks(checks, &target.table)?, Access::whole_rows(target.table.clone()));
-        Ok(MergePlan { rows: self.query(rows, None)?, target, access, actions, checks })
+        Ok(MergePlan { rows: self.query(rows, None)?, target, access, actions, checks, returning })
     }
 }
 

@@ -78,6 +78,6 @@ impl ChangePlan {
 
 impl Calls for MergePlan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        self.rows.any_call(test) || any(&self.checks, test) || self.target.any_call(test)
+        self.rows.any_call(test) || any(&self.checks, test) || any(&self.returning, test) || self.target.any_call(test)
     }
 }

@@ -52,7 +52,8 @@ impl Body {
             Body::Select(select) => Some(select.columns.clone()),
             Body::Insert(insert) => insert.returning.as_ref().map(|returning| returning.columns.clone()),
             Body::Change(change) => change.returning.as_ref().map(|returning| returning.columns.clone()),
-            Body::Merge(_) | Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) => None,
+            Body::Merge(merge) => merge.returning.as_ref().map(|returning| returning.columns.clone()),
+            Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) => None,
             Body::Utility(statement) => utility_columns(statement),
         }
     }
@@ -113,13 +114,15 @@ pub struct MergePlan {
     pub target: Arc<Target>,
     /// Reads whole rows of it by their keys.
     pub access: Access,
-    /// Its columns are the whole old row, the whole new row, the index of the WHEN clause that applies or NULL, and
-    /// last the old row's key if [`Table::needs_row_key`].
+    /// Its columns are the whole old row, the whole new row, the index of the WHEN clause that applies or NULL, the
+    /// other columns of RETURNING, and last the old row's key if [`Table::needs_row_key`].
     pub rows: SelectPlan,
     /// By WHEN clause.
     pub actions: Vec<RowAction>,
     /// The conditions for new rows.
     pub checks: Vec<RowCheck>,
+    /// RETURNING.
+    pub returning: Option<Returning>,
 }
 
 impl InsertPlan {

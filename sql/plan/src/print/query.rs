@@ -186,7 +186,7 @@ impl Printer<'_> {
         let mut text =
             query.with.as_ref().map_or(Some(String::new()), |with| self.with_before(with, Some(&query.body)))?;
         if is_modifying(query) {
-            return Some(text + &self.row_change(&modifying_statement(query, "WITH query").ok()?)?);
+            return Some(text + &self.row_change(&modifying_statement(query).ok()?)?);
         }
         let items = match without_parentheses(&query.body) {
             // The keys of an outer ORDER BY name result columns, which the select list resolves in the same way.

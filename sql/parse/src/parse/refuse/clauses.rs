@@ -53,7 +53,6 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("$ ALTER INDEX name ^ ALTER", "ALTER INDEX … ALTER COLUMN", NO_HINT),
     ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
     ("^ WITHOUT OVERLAPS", "WITHOUT OVERLAPS", "Use EXCLUDE USING gist (key WITH =, period WITH &&)."),
-    ("NOT MATCHED ^ BY _", "WHEN NOT MATCHED BY", "Use a separate UPDATE or DELETE with NOT EXISTS."),
     ("^ PASSING _", "PASSING in an SQL/JSON function", "Use jsonb_path_query_first with its argument vars."),
     ("^ _ ON ERROR", "ON ERROR in an SQL/JSON function", "Omit it: errors in the data give NULL."),
     ("^ _ ON EMPTY", "ON EMPTY in an SQL/JSON function", "Use COALESCE."),
@@ -85,7 +84,10 @@ pub(in crate::parse) fn name_feature(error: Error, tokens: &[TokenWithSpan], pos
     let stop = error.position.and_then(|at| tokens.iter().position(|token| positions.at(token.span.start) == Some(at)));
     let refusal = object_statement(tokens).or_else(|| {
         let stop = stop?;
-        clause(tokens, stop).or_else(|| xml_function(&tokens[..stop])).or_else(|| operator(tokens, stop))
+        clause(tokens, stop)
+            .or_else(|| nested_merge(tokens, stop))
+            .or_else(|| xml_function(&tokens[..stop]))
+            .or_else(|| operator(tokens, stop))
     });
     match refusal {
         Some(refusal) => refusal.located(error.position),
@@ -138,6 +140,20 @@ fn match_pattern(pattern: &str, tokens: &[TokenWithSpan]) -> Option<usize> {
         }
     }
     Some(length)
+}
+
+/// The forms of MERGE that the library's grammar lacks.
+fn nested_merge(tokens: &[TokenWithSpan], stop: usize) -> Option<Error> {
+    tokens[..stop].windows(2).find(|pair| pair[0].token == Token::LParen && is_word(&pair[1], "MERGE"))?;
+    let (form, hint) = match tokens[stop].to_string().to_uppercase().as_str() {
+        "DEFAULT" => ("DEFAULT VALUES", "Write VALUES (DEFAULT)."),
+        "OVERRIDING" => ("OVERRIDING", NO_HINT),
+        "JOIN" | "INNER" | "LEFT" | "RIGHT" | "FULL" | "CROSS" | "NATURAL" => {
+            ("a join as the source", "Put the join in parentheses.")
+        }
+        _ => return None,
+    };
+    Some(Error::unsupported(format_args!("{form} in a MERGE within WITH or COPY"), hint))
 }
 
 fn xml_function(before: &[TokenWithSpan]) -> Option<Error> {

@@ -443,6 +443,7 @@ impl Binder<'_> {
                 Ok(Typed::new(Expr::Constant(Value::Oid(Type::Unknown.oid())), Type::Regtype))
             }
             ("nullif", 2) => self.null_if(arguments),
+            ("merge_action", 0) => self.merge_action(),
             ("current_timestamp", 0) => self.call("now", Vec::new()),
             ("localtimestamp", 0) => self.now_as(&Type::Timestamp(None)),
             ("current_date", 0) => self.now_as(&Type::Date),

@@ -9,7 +9,6 @@ use crate::bind::binder::{Binder, Typed};
 use crate::bind::expressions::collation::{Collation, value_of_key};
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
-use crate::bind::name_scope::Clause;
 use crate::error::{Error, SqlState};
 use crate::functions::require_comparable;
 use crate::logical::conditions::same;

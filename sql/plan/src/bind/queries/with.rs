@@ -122,7 +122,7 @@ impl Binder<'_> {
             let message = format!("recursive query \"{name}\" must not contain data-modifying statements");
             return Err(Error::new(SqlState::INVALID_RECURSION, message).located(position));
         }
-        let (slot, returned) = self.modifying_part(&cte.query, "WITH query")?;
+        let (slot, returned) = self.modifying_part(&cte.query)?;
         let returned = returned.unwrap_or_default();
         let columns = self.with_columns(&name, &cte.alias, &returned)?;
         let plan = BoundQuery::of_slot(slot, returned);

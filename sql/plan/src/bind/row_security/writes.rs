@@ -137,7 +137,12 @@ impl Binder<'_> {
     }
 
     /// The policies of a MERGE whose clauses are all bound.
-    pub(crate) fn merge_policies(&mut self, table: &Table, actions: &[RowAction]) -> Result<WritePolicies, Error> {
+    pub(crate) fn merge_policies(
+        &mut self,
+        table: &Table,
+        actions: &[RowAction],
+        returns: bool,
+    ) -> Result<WritePolicies, Error> {
         let mut all = WritePolicies::default();
         let Some(mut policies) = self.relation_policies(table)? else { return Ok(all) };
         let reads = self.reads_target();
@@ -152,7 +157,7 @@ impl Binder<'_> {
             all.guards.push((RowAction::Delete, policies.guard(self, Delete, false, "target")?));
         }
         if actions.contains(&RowAction::Insert) {
-            all.checks.extend(policies.checks(self, Insert, false)?);
+            all.checks.extend(policies.checks(self, Insert, reads && returns)?);
         }
         Ok(all)
     }

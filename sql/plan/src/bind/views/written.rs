@@ -50,7 +50,7 @@ pub(crate) struct WrittenView {
     base: Arc<Table>,
     /// The view's columns, over the base table's row.
     values: Vec<Expr>,
-    /// `None` if the rows are only locked.
+    /// `None` if the rows are only locked. Of several changes, one that makes new rows.
     event: Option<TriggerEvent>,
 }
 
@@ -88,6 +88,21 @@ fn not_updatable(view: &Table, event: Option<TriggerEvent>, detail: &str) -> Err
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot {action} view \"{}\"", view.name))
         .with_detail(detail)
         .with_hint(format!("To enable {doing} the view, provide an INSTEAD OF {command} trigger."))
+}
+
+/// Whether a view has INSTEAD OF triggers for these changes. 0A000 if it has them only for some.
+fn is_written_by_triggers(view: &Table, events: &[TriggerEvent]) -> Result<bool, Error> {
+    let count = events.iter().filter(|event| view.has_instead_trigger(**event)).count();
+    if count == 0 || count == events.len() {
+        return Ok(count > 0);
+    }
+    let uncovered = events.iter().copied().find(|event| !view.has_instead_trigger(*event));
+    if let Some(reason) = view.view.as_ref().and_then(|it| it.updatability.obstacle(false)) {
+        return Err(not_updatable(view, uncovered, reason));
+    }
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot merge into view \"{}\"", view.name))
+        .with_detail("The view has INSTEAD OF triggers for only some of the actions.")
+        .with_hint("Provide an INSTEAD OF trigger for every action, or for none."))
 }
 
 impl WrittenView {
@@ -150,10 +165,20 @@ impl WrittenView {
 impl Binder<'_> {
     /// The descriptor to bind a statement against that writes a view, or locks its rows if there is no `event`.
     pub(crate) fn base_of_view(&mut self, view: &Arc<Table>, event: Option<TriggerEvent>) -> Result<Arc<Table>, Error> {
-        if event.is_some_and(|event| view.has_instead_trigger(event)) {
+        self.base_for(view, event.as_slice(), event != Some(TriggerEvent::Insert))
+    }
+
+    /// As [`Binder::base_of_view`], for a statement that makes all these changes, and `reads` the view's rows or not.
+    pub(crate) fn base_for(
+        &mut self,
+        view: &Arc<Table>,
+        events: &[TriggerEvent],
+        reads: bool,
+    ) -> Result<Arc<Table>, Error> {
+        if is_written_by_triggers(view, events)? {
             return Ok(view.clone());
         }
-        let mut written = self.resolve_view(view, event)?;
+        let mut written = self.resolve_view(view, events, reads)?;
         let base = Arc::new(Table::clone(&written.base));
         written.base = base.clone();
         if written.layers.iter().any(|layer| layer.table.view.as_ref().is_some_and(|it| it.check_option.is_some())) {
@@ -165,12 +190,14 @@ impl Binder<'_> {
         Ok(base)
     }
 
-    fn resolve_view(&mut self, table: &Arc<Table>, event: Option<TriggerEvent>) -> Result<WrittenView, Error> {
+    fn resolve_view(&mut self, table: &Arc<Table>, events: &[TriggerEvent], reads: bool) -> Result<WrittenView, Error> {
+        let event = events.iter().find(|event| **event != TriggerEvent::Delete).or(events.first()).copied();
+        let has_triggers = is_written_by_triggers(table, events)?;
         let role = self.views.checked_as.clone();
         let layer =
             |positions, conditions| Layer { table: table.clone(), role, positions, read: Vec::new(), conditions };
         // A view with an INSTEAD OF trigger takes the place of the base table.
-        let Some(view) = table.view.as_ref().filter(|_| !event.is_some_and(|it| table.has_instead_trigger(it))) else {
+        let Some(view) = table.view.as_ref().filter(|_| !has_triggers) else {
             let all = 0..table.columns.len();
             let (values, positions) = (all.clone().map(Expr::Column).collect(), all.map(Some).collect());
             return Ok(WrittenView { layers: vec![layer(positions, Vec::new())], base: table.clone(), values, event });
@@ -187,16 +214,17 @@ impl Binder<'_> {
             };
             let name = binder.table_name(name)?;
             let mut below = binder.table(&name)?;
-            if event != Some(TriggerEvent::Insert) {
+            if reads {
                 below = binder.as_named(below, is_only(&select.from[0].relation));
             }
-            let mut written = binder.resolve_view(&below, event)?;
+            let mut written = binder.resolve_view(&below, events, reads)?;
             let (values, conditions) = binder.bind_layer(&mut written, select, &name, alias)?;
             let position = |id: &Option<usize>| written.layers[0].positions[below.position((*id)?)];
             let positions = columns.iter().map(position).collect();
             written.layers.insert(0, layer(positions, conditions));
             // The default of a view's column counts as an assignment to it.
-            for column in table.columns.iter().filter(|it| event == Some(TriggerEvent::Insert) && it.default.is_some())
+            for column in
+                table.columns.iter().filter(|it| events.contains(&TriggerEvent::Insert) && it.default.is_some())
             {
                 written.assigned_column(&column.name, false)?;
             }

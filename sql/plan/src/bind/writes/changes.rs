@@ -70,7 +70,7 @@ impl Binder<'_> {
         if foreign {
             return Err(Error::unsupported("this clause of INSERT", ""));
         }
-        let table = self.written_table(name, Some(TriggerEvent::Insert))?;
+        let table = self.written_table(name, &[TriggerEvent::Insert], "INSERT")?;
         self.level = Level::new(None, Clause::Values);
         let view = self.written_view(&table);
         let (targets, excess) = match view.as_ref().filter(|_| insert.columns.is_empty()) {
@@ -268,22 +268,27 @@ impl Binder<'_> {
         self.returning(items, table.columns.len())
     }
 
-    /// The table whose rows a statement changes. MERGE has no `event`.
-    fn written_table(&mut self, name: &ast::ObjectName, event: Option<TriggerEvent>) -> Result<Arc<Table>, Error> {
+    /// The table whose rows a command changes in these ways.
+    fn written_table(
+        &mut self,
+        name: &ast::ObjectName,
+        events: &[TriggerEvent],
+        command: &str,
+    ) -> Result<Arc<Table>, Error> {
         let name = self.table_name(name)?;
         let table = self.writable(&name)?;
         match &table.view {
-            None => Ok(table),
-            Some(_) if event.is_none() => {
+            Some(view) if view.is_materialized && command == "MERGE" => {
                 let message = format!("cannot execute MERGE on relation \"{}\"", table.name);
                 Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                    .with_detail(format!("This operation is not supported for {}s.", table.kind().word())))
+                    .with_detail("This operation is not supported for materialized views."))
             }
             Some(view) if view.is_materialized => {
                 let message = format!("cannot change materialized view \"{}\"", table.name);
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
             }
-            Some(_) => self.base_of_view(&table, event),
+            Some(_) if !events.is_empty() => self.base_for(&table, events, command != "INSERT"),
+            _ => Ok(table),
         }
     }
 
@@ -298,6 +303,7 @@ impl Binder<'_> {
     pub(crate) fn target_relation(
         &mut self,
         target: &ast::TableWithJoins,
+        events: &[TriggerEvent],
         command: &str,
     ) -> Result<(Arc<Table>, Relation), Error> {
         if !target.joins.is_empty() {
@@ -306,12 +312,7 @@ impl Binder<'_> {
         let ast::TableFactor::Table { name, alias, args: None, .. } = &target.relation else {
             return Err(Error::unsupported(format_args!("{command} of anything but a table"), ""));
         };
-        let event = match command {
-            "UPDATE" => Some(TriggerEvent::Update),
-            "DELETE" => Some(TriggerEvent::Delete),
-            _ => None,
-        };
-        let table = self.written_table(name, event)?;
+        let table = self.written_table(name, events, command)?;
         // The query of a view has decided for the table below it.
         let table =
             if self.written_view(&table).is_some() { table } else { self.as_named(table, is_only(&target.relation)) };
@@ -339,7 +340,7 @@ impl Binder<'_> {
         {
             return Err(Error::unsupported("this clause of UPDATE", ""));
         }
-        let (table, relation) = self.target_relation(&update.table, "UPDATE")?;
+        let (table, relation) = self.target_relation(&update.table, &[TriggerEvent::Update], "UPDATE")?;
         self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();
         let others = self.others(&table, from)?;
@@ -393,7 +394,7 @@ impl Binder<'_> {
         }
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = &delete.from;
         let [target] = &from[..] else { return Err(Error::syntax("DELETE takes one table")) };
-        let (table, relation) = self.target_relation(target, "DELETE")?;
+        let (table, relation) = self.target_relation(target, &[TriggerEvent::Delete], "DELETE")?;
         self.need(&table, Privileges::DELETE, On::Table);
         self.level = Level::new(Some(relation), Clause::Where);
         self.level.use_all();

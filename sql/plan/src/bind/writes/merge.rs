@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::values::too_many_values;
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::level::Level;
@@ -12,18 +13,19 @@ use crate::bind::row_security::writes::WritePolicies;
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::functions::BinaryOp;
-use crate::logical::conditions::{conjuncts, null};
+use crate::logical::conditions::{conjunction, conjuncts, null};
 use crate::logical::expression::Expr;
-use crate::logical::query::{BoundQuery, BoundScan, BoundSource};
+use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::{JoinKind, Node};
 use crate::logical::statement::{BoundMerge, RowAction};
+use crate::parse::ddl::TriggerEvent;
 use crate::parse::privileges::Privileges;
-use crate::parse::{Merge, MergeAction, MergeClause};
+use crate::parse::{Merge, MergeAction, MergeClause, MergeMatch};
 use crate::types::Type;
 use crate::value::Value;
 
 struct BoundClause {
-    matched: bool,
+    rows: MergeMatch,
     condition: Option<Expr>,
     action: RowAction,
     /// Empty unless it inserts or updates.
@@ -38,35 +40,75 @@ fn case(branches: Vec<(Expr, Expr)>) -> Expr {
     if branches.is_empty() { null() } else { Expr::Case { branches, otherwise: Box::new(null()) } }
 }
 
+/// `condition` where `guard` is true, and false without evaluating it elsewhere.
+fn only_if(guard: Expr, condition: Expr) -> Expr {
+    Expr::Case { branches: vec![(guard, condition)], otherwise: Box::new(Expr::boolean(false)) }
+}
+
+fn event_of(clause: &MergeClause) -> Option<TriggerEvent> {
+    match clause.action {
+        MergeAction::Insert { .. } => Some(TriggerEvent::Insert),
+        MergeAction::Update(_) => Some(TriggerEvent::Update),
+        MergeAction::Delete => Some(TriggerEvent::Delete),
+        MergeAction::Nothing => None,
+    }
+}
+
 impl Binder<'_> {
     pub(crate) fn merge_statement(&mut self, merge: &Merge) -> Result<BoundMerge, Error> {
         if self.reads_xmin {
             return Err(Error::unsupported("the system column xmin in a statement with MERGE", "Use UPDATE."));
         }
-        let (table, relation) = self.target_relation(&merge.target, "MERGE")?;
+        let events = Vec::from_iter(merge.clauses.iter().filter_map(event_of));
+        let (table, relation) = self.target_relation(&merge.target, &events, "MERGE")?;
         self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();
-        let (mut sources, mut source) =
-            (vec![BoundSource::Table(Box::new(BoundScan::everything(table.clone())))], None);
+        self.level.is_of_merge = true;
+        let (mut sources, mut source) = (vec![self.stored_source(&table, None)?], None);
         self.join_all(std::slice::from_ref(&merge.source), &mut sources, &mut source)?;
         if self.level.lateral.first() == Some(&1) {
             let message = format!("invalid reference to FROM-clause entry for table \"{}\"", table.name);
             return Err(Error::new(SqlState::UNDEFINED_TABLE, message));
         }
         let on = conjuncts(Some(self.bind_condition(&merge.on, Clause::Join)?));
+        let on = self.with_view_conditions(on)?;
+        let has = |rows| merge.clauses.iter().any(|clause| clause.rows == rows);
+        let kind = match (has(MergeMatch::SourceOnly), has(MergeMatch::TargetOnly)) {
+            (false, false) => JoinKind::Inner,
+            (true, false) => JoinKind::Left,
+            (false, true) => JoinKind::Right,
+            (true, true) => JoinKind::Full,
+        };
+        // The rows that a view hides have no match either, and must not meet any clause.
+        let (mut has_source, mut is_in_view) = (None, Vec::new());
+        if has(MergeMatch::TargetOnly) {
+            let relations = 1..self.level.relations.len();
+            self.level.nullable.extend(relations.clone());
+            let markers = relations.map(|relation| Expr::Column(self.level.presence_place(relation)));
+            has_source = Some(Expr::Coalesce(markers.chain([Expr::boolean(false)]).collect()));
+            is_in_view = self.with_view_conditions(Vec::new())?;
+        }
         let clauses = merge.clauses.iter().map(|clause| self.when_clause(&table, clause));
         let clauses = clauses.collect::<Result<Vec<_>, _>>()?;
         if clauses.iter().all(|clause| clause.action == RowAction::Nothing) {
             self.need_columns(&table, Privileges::SELECT, &[]);
         }
         let actions: Vec<RowAction> = clauses.iter().map(|clause| clause.action).collect();
-        let WritePolicies { filter, checks, guards } = self.merge_policies(&table, &actions)?;
+        let width = table.columns.len();
+        let mut returning = merge.returning.as_ref().map(|items| self.returning(items, width)).transpose()?;
+        let beside = returning.as_mut().map(|it| self.place_beside(it, width)).unwrap_or_default();
+        let WritePolicies { filter, mut checks, guards } =
+            self.merge_policies(&table, &actions, returning.is_some())?;
+        checks.extend(self.view_checks(&table)?);
         if let BoundSource::Table(access) = &mut sources[0] {
             access.policies = filter;
         }
-        let key = table.needs_row_key().then(|| self.level.key_place(0));
-        let witness = key.unwrap_or_else(|| table.key_columns()[0]);
-        let kind = if clauses.iter().all(|clause| clause.matched) { JoinKind::Inner } else { JoinKind::Left };
+        let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_place(0));
+        let witness = match key {
+            None if table.has_storage() => table.key_columns()[0],
+            None => self.level.presence_place(0),
+            Some(key) => key,
+        };
         let left = Box::new(source.ok_or_else(|| Error::internal("MERGE has no source"))?);
         let tree = FromTree::Join { left, right: Box::new(FromTree::Relation(0)), kind, on };
         let (joined, layout) = self.join_tree(sources, Some(tree), Vec::new())?;
@@ -79,13 +121,22 @@ impl Binder<'_> {
 
         // The clause is chosen in a step of its own, so that each condition is evaluated once.
         let choice = clauses.iter().enumerate().map(|(index, clause)| {
-            let applies = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated: clause.matched };
+            let negated = clause.rows != MergeMatch::SourceOnly;
+            let of_target = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated };
+            let applies = match (clause.rows, has_source.clone()) {
+                (MergeMatch::Both, Some(has_source)) => only_if(has_source, of_target),
+                (MergeMatch::TargetOnly, Some(has_source)) => {
+                    let is_shown = conjunction(is_in_view.clone()).unwrap_or(of_target);
+                    only_if(Expr::Not(Box::new(has_source)), is_shown)
+                }
+                _ => of_target,
+            };
             let chosen = match guards.iter().find(|(action, _)| *action == clause.action) {
                 Some((_, guard)) => case(vec![(guard.clone(), number(index))]),
                 None => number(index),
             };
             let Some(condition) = clause.condition.clone() else { return (applies, chosen) };
-            (Expr::Case { branches: vec![(applies, condition)], otherwise: Box::new(Expr::boolean(false)) }, chosen)
+            (only_if(applies, condition), chosen)
         });
         let mut output: Vec<_> = joined.types().into_iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty)).collect();
         let chosen = Typed::new(Expr::Column(output.len()), Type::Int64);
@@ -103,6 +154,9 @@ impl Binder<'_> {
             output.push((case(branches), ty));
         }
         output.push((chosen.expr, Type::Int64));
+        output.extend(
+            beside.iter().map(|place| (placed(Expr::Column(*place)), self.level.column_at(*place).1.ty.clone())),
+        );
         output.extend(key.map(|place| (placed(Expr::Column(place)), Type::Bytea)));
         let columns = output.iter().map(|(_, ty)| Column::plain("?column?", ty.clone())).collect();
         Ok(BoundMerge {
@@ -110,12 +164,12 @@ impl Binder<'_> {
             rows: BoundQuery::of_node(Node::Project { input, output }, columns),
             actions,
             checks,
+            returning,
         })
     }
 
     fn when_clause(&mut self, table: &Arc<Table>, clause: &MergeClause) -> Result<BoundClause, Error> {
-        // WHEN NOT MATCHED does not see the target.
-        let visible = usize::from(!clause.matched)..self.level.relations.len();
+        let visible = clause.rows.visible(self.level.relations.len());
         let scope = Clause::MergeWhen.seeing(visible.clone());
         let condition = clause.condition.as_ref().map(|it| self.bind_condition(it, scope)).transpose()?;
         let (action, new_row) = match &clause.action {
@@ -124,19 +178,26 @@ impl Binder<'_> {
                 self.need(table, Privileges::DELETE, On::Table);
                 (RowAction::Delete, Vec::new())
             }
-            MergeAction::Update(assignments) => (RowAction::Update, self.new_row(table, assignments)?),
+            MergeAction::Update(assignments) => (
+                RowAction::Update,
+                self.within(Clause::Set.seeing(visible), |binder| binder.new_row(table, assignments))?,
+            ),
             MergeAction::Insert { values: None, .. } => {
                 self.need_columns(table, Privileges::INSERT, &[]);
-                (RowAction::Insert, self.defaults(table, &[])?)
+                (RowAction::Insert, self.within(Clause::Values, |binder| binder.defaults(table, &[]))?)
             }
             MergeAction::Insert { columns, overriding, values: Some(values) } => {
                 let rows = self.within(Clause::Values.seeing(visible), |binder| {
-                    let targets = binder.insert_targets(table, columns)?;
-                    binder.insert_rows(values, table, &targets, !columns.is_empty(), *overriding)
+                    let (targets, excess) = match binder.written_view(table).filter(|_| columns.is_empty()) {
+                        Some(view) => view.implied_targets(),
+                        None => (binder.insert_targets(table, columns)?, None),
+                    };
+                    let rows = binder.insert_rows(values, table, &targets, !columns.is_empty(), *overriding);
+                    rows.map_err(|error| excess.filter(|_| error.message == too_many_values().message).unwrap_or(error))
                 })?;
                 (RowAction::Insert, rows.row(0).cloned().collect())
             }
         };
-        Ok(BoundClause { matched: clause.matched, condition, action, new_row })
+        Ok(BoundClause { rows: clause.rows, condition, action, new_row })
     }
 }

@@ -1,4 +1,4 @@
-//! Statements of several parts: INSERT, UPDATE and DELETE in WITH.
+//! Statements of several parts: INSERT, UPDATE, DELETE and MERGE in WITH.
 //!
 //! Each such CTE is a [`StatementPart`] among the plan's prerequisites, and its slot holds the rows of RETURNING.
 
@@ -44,7 +44,7 @@ impl Binder<'_> {
     pub(crate) fn utility_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         let (slot, columns) = if is_modifying(query) {
             self.is_top_level = query.with.is_some();
-            let (slot, columns) = self.modifying_part(query, "COPY")?;
+            let (slot, columns) = self.modifying_part(query)?;
             let message = "COPY query must have a RETURNING clause";
             (slot, columns.ok_or_else(|| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))?)
         } else {
@@ -60,12 +60,8 @@ impl Binder<'_> {
     }
 
     /// Binds a query that is a data-modifying statement. Returns its slot and the columns of its RETURNING.
-    pub(crate) fn modifying_part(
-        &mut self,
-        query: &ast::Query,
-        place: &str,
-    ) -> Result<(usize, ReturnedColumns), Error> {
-        let (statement, visible) = (modifying_statement(query, place)?, self.with.len());
+    pub(crate) fn modifying_part(&mut self, query: &ast::Query) -> Result<(usize, ReturnedColumns), Error> {
+        let (statement, visible) = (modifying_statement(query)?, self.with.len());
         self.bind_ctes_of(query)?;
         let body = self.row_change(&statement)?.ok_or_else(|| Error::internal("a part changes no rows"))?;
         self.with.truncate(visible);

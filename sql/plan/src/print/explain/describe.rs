@@ -130,7 +130,7 @@ impl Describer<'_> {
         match body {
             Body::Merge(merge) => {
                 let input = self.select(&merge.rows).0;
-                self.modify("Merge", &merge.target.table, None, input)
+                self.modify("Merge", &merge.target.table, merge.returning.as_ref(), input)
             }
             Body::Select(select) => self.select(select).0,
             Body::Insert(insert) => self.insert(insert),

@@ -276,8 +276,7 @@ impl Printer<'_> {
         let mut parts = vec![format!(" MERGE INTO {target}{source} ON {on}")];
         let (relations, aliases) = (self.binder.level.relations.len(), self.binder.level.join_aliases.len());
         for clause in &merge.clauses {
-            // WHEN NOT MATCHED does not see the target.
-            parts.push(self.seeing(usize::from(!clause.matched)..relations, aliases, |printer| {
+            parts.push(self.seeing(clause.rows.visible(relations), aliases, |printer| {
                 let condition = match &clause.condition {
                     Some(condition) => format!(" AND {}", printer.condition(condition, Rank::Loose)?),
                     None => String::new(),
@@ -291,9 +290,10 @@ impl Printer<'_> {
                         format!("INSERT{columns}{}", printer.inserted_rows(values.as_ref())?)
                     }
                 };
-                Some(format!("WHEN {}MATCHED{condition} THEN {action}", if clause.matched { "" } else { "NOT " }))
+                Some(format!("WHEN {}{condition} THEN {action}", clause.rows.words()))
             })?);
         }
-        Some(parts.join(" "))
+        self.binder.level.is_of_merge = true;
+        Some(parts.join(" ") + &self.returning(merge.returning.as_deref())?)
     }
 }

@@ -65,6 +65,7 @@ impl References {
     fn merge(&mut self, merge: &Merge) {
         self.joins(&merge.source, None, None);
         self.expressions(&merge.on);
+        self.returning(merge.returning.as_ref());
         for clause in &merge.clauses {
             self.expressions(&clause.condition);
             match &clause.action {
