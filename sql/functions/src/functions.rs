@@ -88,6 +88,8 @@ pub use collation::{
 pub use connection::address_as_text;
 pub use date_parts::extract;
 pub use input_checks::IS_JSON;
+pub use json::json_array_of_rows;
+pub use jsonpath::sql_json::{JsonQueryOption, json_query_function, json_table_function};
 pub use operator_list::{ListedOperator, listed_operators};
 pub use operators::{operator_oid, require_comparable, resolve_binary, resolve_unary};
 pub use pattern::{like, like_insensitive, regex_matches};

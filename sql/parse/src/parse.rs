@@ -46,6 +46,7 @@ pub mod roles;
 mod routine;
 mod sequence;
 mod source;
+pub mod sql_json;
 mod statement;
 mod storage_options;
 pub mod stored;
@@ -76,7 +77,7 @@ pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
 pub use insert::Insert;
-pub use json_members::json_member;
+
 pub use merge::{Merge, MergeAction, MergeClause, MergeMatch};
 pub use modifying::{has_modifying_cte, is_modifying, modifying_statement};
 pub use nested_clauses::FrameExclusion;
@@ -310,6 +311,7 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     dialect::unreserve_names(&mut tokens);
     dialect::repair_operators(&mut tokens);
     json_members::rewrite(&mut tokens);
+    sql_json::rewrite(&mut tokens);
     depth::refuse_deep_trees(&tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let expression = parser.parse_expr().map_err(failed)?;
@@ -344,6 +346,7 @@ fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     cte_clauses::rewrite(tokens);
     cursor::rewrite(tokens);
     json_members::rewrite(tokens);
+    sql_json::rewrite(tokens);
     compat::fetch_as_limit(tokens);
     nested_clauses::rewrite(tokens);
     returning::rewrite(tokens);

@@ -61,7 +61,7 @@ const LEVEL_4: &[&[Definition]] = &[
     super::aggregate::LEVEL_4,
     super::input_checks::DEFINITIONS,
     super::json::LEVEL_4,
-    super::jsonpath::LEVEL_4,
+    super::jsonpath::sql_json::DEFINITIONS,
     super::server::DEFINITIONS,
     super::uuids::DEFINITIONS,
     super::fuzzy_match::DEFINITIONS,

@@ -9,6 +9,9 @@ mod item;
 mod populate;
 mod search;
 
+pub use construct::json_array_of_rows;
+pub(super) use populate::convert_document;
+
 use super::cast::CastContext::{Assignment, Explicit};
 use super::registry::definition::{Definition, cast, collecting, function, operator, typed};
 use crate::error::{Error, SqlState};
@@ -17,6 +20,14 @@ use crate::value::{Value, mismatch};
 
 pub(super) const LEVEL_4: &[Definition] = &[
     typed("quorate_json_array(variadic any) -> json", construct::build_array_without_nulls).stable().non_strict(),
+    typed("quorate_json_object(variadic any) -> json", construct::build_members).stable().non_strict(),
+    collecting("json_object_agg_strict(any, any) -> json", construct::aggregate_members::<true, false>).stable(),
+    collecting("jsonb_object_agg_strict(any, any) -> jsonb", construct::aggregate_members::<true, false>).stable(),
+    collecting("json_object_agg_unique(any, any) -> json", construct::aggregate_members::<false, true>).stable(),
+    collecting("jsonb_object_agg_unique(any, any) -> jsonb", construct::aggregate_members::<false, true>).stable(),
+    collecting("json_object_agg_unique_strict(any, any) -> json", construct::aggregate_members::<true, true>).stable(),
+    collecting("jsonb_object_agg_unique_strict(any, any) -> jsonb", construct::aggregate_members::<true, true>)
+        .stable(),
     collecting("json_agg_strict(anyelement) -> json", construct::aggregate_without_nulls).stable(),
     collecting("jsonb_agg_strict(anyelement) -> jsonb", construct::aggregate_without_nulls).stable(),
 ];
@@ -135,8 +146,8 @@ pub(super) const DEFINITIONS: &[Definition] = definitions! {
         typed("jsonb_object(text[], text[]) -> jsonb", construct::object_of_lists),
         collecting("json_agg(anyelement) -> json", construct::aggregate_array).stable(),
         collecting("jsonb_agg(anyelement) -> jsonb", construct::aggregate_array).stable(),
-        collecting("json_object_agg(any, any) -> json", construct::aggregate_object).stable(),
-        collecting("jsonb_object_agg(any, any) -> jsonb", construct::aggregate_object).stable(),
+        collecting("json_object_agg(any, any) -> json", construct::aggregate_members::<false, false>).stable(),
+        collecting("jsonb_object_agg(any, any) -> jsonb", construct::aggregate_members::<false, false>).stable(),
 
         typed(
             "json_populate_record(base anyelement, from_json json, use_json_as_text bool = false) -> anyelement",

@@ -4,6 +4,7 @@ mod evaluate;
 mod methods;
 mod patterns;
 mod predicates;
+pub(super) mod sql_json;
 
 pub(super) use patterns::check_patterns;
 
@@ -46,21 +47,6 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     typed(signature!("jsonb_path_query_tz", "setof jsonb"), query).stable(),
     function(signature!("jsonb_path_query_array_tz", "jsonb"), query_array).stable(),
     function(signature!("jsonb_path_query_first_tz", "jsonb"), query_first).stable(),
-];
-
-/// The SQL/JSON query functions, with their default behavior: no item, and an error in the data, give NULL or false.
-pub(super) const LEVEL_4: &[Definition] = &[
-    function("quorate_json_exists(jsonb, jsonpath) -> bool", |context, a| {
-        Ok(Value::Bool(Query::silent(context, &a[0], &a[1])?.exists()?.is_true()?))
-    }),
-    function("quorate_json_query(jsonb, jsonpath) -> jsonb", |context, a| {
-        Query::silent(context, &a[0], &a[1])?.only_item()
-    }),
-    // The last argument has the type of the result.
-    typed("quorate_json_value(jsonb, jsonpath, anyelement) -> anyelement", scalar).stable().non_strict(),
-    function("quorate_json_value(jsonb, jsonpath) -> text", |context, a| {
-        Ok(scalar_text(&Query::silent(context, &a[0], &a[1])?.only_item()?)?.into())
-    }),
 ];
 
 const SINGLETON_REQUIRED: SqlState = SqlState::new("22038");
@@ -108,19 +94,6 @@ impl<'a> Query<'a> {
         Ok(self.outcome(self.evaluator.exists(&self.path.expr, self.evaluator.scope()))?.into())
     }
 
-    /// NULL unless the path gives exactly one item without an error.
-    fn only_item(&self) -> Result<Value> {
-        let (mut count, mut first) = (0_usize, Value::Null);
-        let flow = self.evaluator.expr(&self.path.expr, self.evaluator.scope(), &mut |item: Node<'_>| {
-            count += 1;
-            if count == 1 {
-                first = Value::from(item);
-            }
-            Ok(())
-        });
-        Ok(if self.outcome(flow)?.is_some() && count == 1 { first } else { Value::Null })
-    }
-
     fn matches(&self) -> Result<Value> {
         let (mut count, mut last) = (0_usize, None);
         self.run(&mut |item| {
@@ -159,26 +132,4 @@ fn query_first(context: Context<'_>, a: &[Value]) -> Result<Value> {
         Ok(())
     })?;
     Ok(first.unwrap_or(Value::Null))
-}
-
-/// The text of a string, a number or a boolean; `None` for anything else.
-fn scalar_text(item: &Value) -> Result<Option<String>> {
-    let Some(node) = (!item.is_null()).then(|| root(item)).transpose()? else { return Ok(None) };
-    let truth = node.as_bool().map(|truth| if truth { "t" } else { "f" });
-    Ok(node.as_str().or(node.as_number()).or(truth).map(str::to_owned))
-}
-
-fn scalar(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
-    if a[0].is_null() || a[1].is_null() {
-        return Ok(Value::Null);
-    }
-    let item = Query::silent(context, &a[0], &a[1])?.only_item()?;
-    let Some(text) = scalar_text(&item)? else { return Ok(Value::Null) };
-    if function.result == crate::types::Type::JSONB {
-        return Ok(item);
-    }
-    match crate::format::decode_text(&text, &function.result, context.format()) {
-        Err(error) if error.code.class() == "22" => Ok(Value::Null),
-        other => other,
-    }
 }

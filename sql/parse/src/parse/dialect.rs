@@ -434,6 +434,9 @@ impl Dialect for QuorateDialect {
                 }));
             }
         }
+        if let Some(form) = super::sql_json::parse(parser) {
+            return Some(form);
+        }
         if let Some(literal) = interval_with_precision(parser) {
             return Some(literal);
         }

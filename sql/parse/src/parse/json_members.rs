@@ -3,7 +3,6 @@
 //! The library reads them only as named arguments, which takes exponential time. Here the separator becomes an operator
 //! that binds weakest, so a member is printed again in the standard's syntax.
 
-use sqlparser::ast::{BinaryOperator, Expr};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::is_word;
@@ -12,16 +11,6 @@ const SEPARATOR: &str = "VALUE";
 
 pub(super) fn is_separator(token: &Token) -> bool {
     matches!(token, Token::CustomBinaryOperator(symbol) if symbol == SEPARATOR)
-}
-
-/// The key and the value of a member.
-pub fn json_member(expr: &Expr) -> Option<(&Expr, &Expr)> {
-    match expr {
-        Expr::BinaryOp { left, op: BinaryOperator::Custom(symbol), right } if symbol == SEPARATOR => {
-            Some((left, right))
-        }
-        _ => None,
-    }
 }
 
 /// Whether a word after this token cannot begin an operand.

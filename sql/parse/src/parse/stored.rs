@@ -46,6 +46,7 @@ fn respell(expr: &mut ast::Expr) {
                 *form = ast::ArrayElemTypeDef::SquareBracket(Box::new(element.deep_copy()), None);
             }
         }
+        ast::Expr::TypedString(typed) if super::sql_json::is_type(typed) => {}
         ast::Expr::TypedString(ast::TypedString {
             data_type: data_type @ ast::DataType::Custom(..), value, ..
         }) => {

@@ -123,24 +123,30 @@ pub fn with_names(text: &str, mut replacement: impl FnMut(Name<'_>) -> Option<St
     with_names_replaced(text, &mut replacement)
 }
 
+/// Returns whether `replacement` has another name for the type.
+fn replace_type(written: &mut DataType, replacement: &mut dyn FnMut(Name<'_>) -> Option<String>) -> bool {
+    let Ok(ty) = type_or_reference(written) else { return false };
+    let new = name_of(&ty).and_then(|(schema, name)| replacement(Name { is_function: false, schema, name }));
+    let (Some(new), element) = (new, element_mut(written)) else { return false };
+    let modifiers = if let DataType::Custom(_, modifiers) = element { std::mem::take(modifiers) } else { Vec::new() };
+    *element = DataType::Custom(vec![ast::Ident::new(new)].into(), modifiers);
+    true
+}
+
 /// Not generic, so that callers do not compile the tree's destructor.
 fn with_names_replaced(text: &str, replacement: &mut dyn FnMut(Name<'_>) -> Option<String>) -> String {
     let Some(Ok(mut expr)) = text.contains([':', '(']).then(|| parse_expression(text)) else { return text.to_owned() };
     let mut has_changed = false;
     syntax::rewrite_expressions(&mut expr, &mut |part| match part {
         ast::Expr::Cast { data_type, .. } | ast::Expr::TypedString(ast::TypedString { data_type, .. }) => {
-            if let Ok(ty) = type_or_reference(data_type)
-                && let Some((schema, name)) = name_of(&ty)
-                && let Some(new) = replacement(Name { is_function: false, schema, name })
-            {
-                let element = element_mut(data_type);
-                let modifiers =
-                    if let DataType::Custom(_, modifiers) = element { std::mem::take(modifiers) } else { Vec::new() };
-                *element = DataType::Custom(vec![ast::Ident::new(new)].into(), modifiers);
-                has_changed = true;
-            }
+            has_changed |= replace_type(data_type, replacement);
         }
         ast::Expr::Function(call) => {
+            if let ast::FunctionArguments::List(list) = &mut call.args
+                && let Some(ast::FunctionArgumentClause::JsonReturningClause(clause)) = list.clauses.last_mut()
+            {
+                has_changed |= replace_type(&mut clause.data_type, replacement);
+            }
             let parts: Vec<String> = call.name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
             if let Some((name, schema)) = parts.split_last()
                 && let schema = schema.last().map(String::as_str)

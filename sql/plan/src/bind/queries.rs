@@ -13,5 +13,6 @@ pub(crate) mod with;
 
 mod from;
 mod grouping;
+mod json_table;
 mod recursion;
 mod stages;

@@ -10,7 +10,6 @@ use crate::bind::binder::{Binder, Typed};
 use crate::bind::expressions::domains::Declaration;
 use crate::bind::expressions::operators::{all_of, binary_operator, like_operator, unnested};
 use crate::bind::expressions::records::row_items;
-use crate::bind::expressions::sql_json::sql_json_call;
 use crate::bind::name_scope::Clause;
 use crate::bind::writes::triggers::trigger_level;
 use crate::cast::{CastContext, resolve_cast};
@@ -20,6 +19,7 @@ use crate::format::{FormatSettings, decode_text, to_text};
 use crate::functions::{BinaryFn, BinaryOp, listed_operators, overloads, resolve_binary};
 use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
+use crate::parse::sql_json::json_form;
 use crate::parse::{fold, parse_expression};
 use crate::types::{Category, Type};
 use crate::value::Value;
@@ -449,10 +449,14 @@ impl Printer<'_> {
         Some((format!("{} {symbol} {quantifier} ({})", self.within(operand, Rank::Atom), array.0), Rank::Loose))
     }
 
+    /// Whether a call with the name of an SQL/JSON function means a user-defined one.
+    pub(crate) fn calls_routine(&self, call: &ast::Function, bound: &Expr) -> bool {
+        self.binder.called_routine(call, bound).is_some()
+    }
+
     fn call(&mut self, call: &ast::Function, bound: &Expr, result: &Type) -> Option<String> {
-        // The SQL/JSON forms are shown as they were written.
-        if sql_json_call(call).is_some() {
-            return None;
+        if let Some(form) = json_form(call).filter(|_| !self.calls_routine(call, bound)) {
+            return self.json_call(form, call);
         }
         let name = fold(call.name.0.last()?.as_ident()?);
         let FunctionArguments::List(list) = &call.args else { return Some(name.to_uppercase()) };

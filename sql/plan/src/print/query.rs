@@ -7,6 +7,7 @@ mod expressions;
 mod from;
 mod keyword_calls;
 mod names;
+mod sql_json;
 mod statements;
 
 use names::LevelNames;

@@ -3,6 +3,7 @@
 //! Everything is written as `json` text with PostgreSQL's spacing. A `jsonb` result is that text, parsed.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use super::item::Item;
 use super::{admit_text, edit, invalid, root, wrong_dimensions};
@@ -12,7 +13,7 @@ use crate::error::{Error, SqlState};
 use crate::extended::json::{Json, Jsonb, MAX_DEPTH, Quoted, too_deep};
 use crate::extended::reg::Vector;
 use crate::format::to_text;
-use crate::functions::FunctionSig;
+use crate::functions::{Body, FunctionSig, Volatility};
 use crate::types::{Extended, Type};
 use crate::value::{Array, Dimension, Record, Value, is_infinite};
 
@@ -21,6 +22,8 @@ type Context<'a> = &'a dyn EvalContext;
 
 /// The least growth of the text between checks for memory and interrupts.
 const CHECK_BYTES: usize = 64 << 10;
+
+const DUPLICATE_KEY: SqlState = SqlState::new("22030");
 
 struct Writer<'a> {
     context: Context<'a>,
@@ -283,19 +286,79 @@ pub(super) fn aggregate_without_nulls(context: Context<'_>, function: &FunctionS
     aggregate_array(context, function, &[crate::value::Array::new(rows.element_type().clone(), kept).into()])
 }
 
-pub(super) fn aggregate_object(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
-    let mut writer = Writer::new(context, "{ ");
-    for (n, row) in a[0].as_array()?.values().iter().enumerate() {
+/// The members of an object while they are written.
+struct Members {
+    skips_nulls: bool,
+    /// The keys so far, if they must be unique.
+    keys: Option<HashSet<String>>,
+    written: usize,
+}
+
+impl Members {
+    fn new(skips_nulls: bool, has_unique_keys: bool) -> Members {
+        Members { skips_nulls, keys: has_unique_keys.then(HashSet::new), written: 0 }
+    }
+
+    fn add(&mut self, writer: &mut Writer<'_>, key: (&Value, &Type), value: (&Value, &Type)) -> Result<()> {
+        let start = writer.out.len();
+        writer.separate(self.written, ", ");
+        writer.key(key.0, key.1)?;
+        if let Some(keys) = &mut self.keys
+            && let Some(known) = keys.replace(writer.scalar_text(key.0, key.1)?.into_owned())
+        {
+            return Err(Error::new(DUPLICATE_KEY, format!("duplicate JSON object key value: {}", Quoted(&known))));
+        }
+        if self.skips_nulls && value.0.is_null() {
+            writer.out.truncate(start);
+            return Ok(());
+        }
+        self.written += 1;
+        writer.value(value.0, value.1)
+    }
+}
+
+/// `json_object_agg` with its `_strict` and `_unique` variants.
+pub(super) fn aggregate_members<const IS_STRICT: bool, const IS_UNIQUE: bool>(
+    context: Context<'_>,
+    function: &FunctionSig,
+    a: &[Value],
+) -> Result<Value> {
+    let (mut writer, mut members) = (Writer::new(context, "{ "), Members::new(IS_STRICT, IS_UNIQUE));
+    for row in a[0].as_array()?.values() {
         let row = row.as_record()?;
         let (fields, values) = (row.fields(), row.values());
         if values[0].is_null() {
             return Err(invalid("field name must not be null"));
         }
-        writer.separate(n, ", ");
-        writer.key(&values[0], &fields[0].ty)?;
-        writer.value(&values[1], &fields[1].ty)?;
+        members.add(&mut writer, (&values[0], &fields[0].ty), (&values[1], &fields[1].ty))?;
     }
     writer.finish(" }", function)
+}
+
+/// `JSON_OBJECT`. The first two arguments are ABSENT ON NULL and WITH UNIQUE KEYS.
+pub(super) fn build_members(context: Context<'_>, function: &FunctionSig, a: &[Value]) -> Result<Value> {
+    let ([Value::Bool(skips_nulls), Value::Bool(has_unique_keys), ..], 0) = (a, a.len() % 2) else {
+        return Err(invalid("argument list must have even number of elements"));
+    };
+    let (mut writer, mut members) = (Writer::new(context, "{"), Members::new(*skips_nulls, *has_unique_keys));
+    for n in (2..a.len()).step_by(2) {
+        if a[n].is_null() {
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"));
+        }
+        members.add(&mut writer, (&a[n], argument_type(function, n)), (&a[n + 1], argument_type(function, n + 1)))?;
+    }
+    writer.finish("}", function)
+}
+
+/// The function behind `JSON_ARRAY(query)`, from the array of the query's values. No rows give NULL.
+pub fn json_array_of_rows(element: Type) -> FunctionSig {
+    let result = if element == Type::JSONB { Type::JSONB } else { Type::JSON };
+    let body = Body::Typed(|context, function, a| match a[0].as_array()?.values() {
+        [] => Ok(Value::Null),
+        _ => aggregate_without_nulls(context, function, a),
+    });
+    let function = FunctionSig::new("quorate_json_rows", vec![Type::Array(Box::new(element))], result, body);
+    FunctionSig { volatility: Volatility::Stable, feature_level: 4, ..function }
 }
 
 /// `JSON_ARRAY(… ABSENT ON NULL)`

@@ -10,7 +10,7 @@ use super::item::Item;
 use crate::cast::{CastContext, cast};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
-use crate::extended::json::{Kind, Quoted};
+use crate::extended::json::{Kind, Node, Quoted};
 use crate::functions::FunctionSig;
 use crate::types::{Field, Type};
 use crate::value::{Array, Dimension, MAX_DIMENSIONS, Value};
@@ -112,6 +112,18 @@ fn to_field(context: Context<'_>, item: Item<'_>, ty: &Type, key: &str, default:
         _ => item.unquoted()?,
     };
     cast(context, Value::text(text), &Type::Unknown, ty, CastContext::Assignment)
+}
+
+/// The result of `JSON_QUERY` as a value of `ty`. A string keeps its quotes.
+pub(in crate::functions) fn convert_document(context: Context<'_>, node: Node<'_>, ty: &Type) -> Result<Value> {
+    let item = Item::Binary(node);
+    match ty {
+        &Type::JSONB => Ok(item.to_value()),
+        Type::Array(element) => to_array(context, item, element, "$"),
+        _ if node.kind() == Kind::Object && ty.fields().is_some() => to_record(context, item, ty, &Value::Null),
+        _ if ty.is_record() => Err(invalid(format!("cannot convert a JSON {} to type {ty}", node.kind().name()))),
+        _ => cast(context, Value::text(item.json_text()), &Type::Unknown, ty, CastContext::Assignment),
+    }
 }
 
 fn see_key(key: &str) -> String {

@@ -6,7 +6,7 @@ use super::collation::{Collation, key_of, value_of_key, with_collation};
 use super::domains::Declaration;
 use super::literals::or_empty;
 use super::records::row_items;
-use super::sql_json::has_members;
+use super::sql_json::has_json_syntax;
 use crate::answer::Column;
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::name_scope::Clause;
@@ -293,7 +293,7 @@ impl Binder<'_> {
     pub(super) fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
         // A database's own function keeps its name, unless the syntax is not that of a call.
         let called = match self.called_name(&function.name) {
-            Ok(called) if !called.routines.is_empty() && !has_members(function) => called,
+            Ok(called) if !called.routines.is_empty() && !has_json_syntax(function) => called,
             called => match self.sql_json(function)? {
                 Some(value) => return Ok(value),
                 None => called?,

@@ -1,109 +1,163 @@
-//! The SQL/JSON constructors and query functions of PostgreSQL 16 and 17, bound as calls of ordinary functions.
+//! The SQL/JSON constructors of PostgreSQL 16 and 17, bound as calls of ordinary functions.
 
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause as Clause, FunctionArguments};
+pub(crate) mod queries;
 
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
+
+use super::domains::Declaration;
 use crate::bind::binder::{Binder, Typed};
 use crate::cast::CastContext;
-use crate::error::Error;
+use crate::error::{Error, SqlState};
+use crate::functions::json_array_of_rows;
 use crate::logical::expression::Expr;
+use crate::parse::sql_json::{JsonClauses, JsonForm, JsonInput, has_json_clauses, json_form};
 use crate::parse::syntax::DeepCopy as _;
-use crate::parse::{fold, json_member};
 use crate::types::Type;
 use crate::value::Value;
 
 /// The feature level from which stored definitions may use these forms.
-const SQL_JSON_LEVEL: u32 = 4;
-
-fn plain(argument: &FunctionArg) -> Option<&ast::Expr> {
-    if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = argument { Some(expr) } else { None }
-}
-
-/// The name and the arguments of a call, if it is one of these forms. With other arguments, `json_object` is the
-/// function of that name.
-pub(crate) fn sql_json_call(call: &ast::Function) -> Option<(String, &ast::FunctionArgumentList)> {
-    let (FunctionArguments::List(list), [name]) = (&call.args, &call.name.0[..]) else { return None };
-    let name =
-        fold(name.as_ident().filter(|name| name.value.get(..5).is_some_and(|it| it.eq_ignore_ascii_case("json_")))?);
-    let is_form = match &name[..] {
-        "json_object" => list.args.first().is_none_or(|first| plain(first).and_then(json_member).is_some()),
-        "json_objectagg" | "json_array" | "json_arrayagg" | "json_exists" | "json_query" | "json_value" => true,
-        _ => false,
-    };
-    is_form.then_some((name, list))
-}
+pub(crate) const SQL_JSON_LEVEL: u32 = 4;
 
 /// Whether a call has syntax that no user-defined function can take.
-pub(super) fn has_members(call: &ast::Function) -> bool {
-    sql_json_call(call).is_some_and(|(_, list)| list.args.iter().filter_map(plain).any(|it| json_member(it).is_some()))
+pub(super) fn has_json_syntax(call: &ast::Function) -> bool {
+    json_form(call).is_some() && !matches!(&call.args, FunctionArguments::List(list) if !has_json_clauses(&list.args))
+}
+
+fn utf8() -> Typed {
+    Typed::new(Expr::Constant(Value::text("UTF8")), Type::Unknown)
+}
+
+/// An argument of a constructor.
+fn argument(input: &JsonInput<'_>) -> ast::Expr {
+    let value = input.value.deep_copy();
+    match input.is_formatted {
+        true => ast::Expr::Cast {
+            kind: ast::CastKind::Cast,
+            expr: Box::new(value),
+            data_type: ast::DataType::JSON,
+            format: None,
+        },
+        false => value,
+    }
 }
 
 impl Binder<'_> {
-    /// Binds one of these forms; `None` for any other call.
+    /// Binds an SQL/JSON function; `None` for any other call.
     pub(super) fn sql_json(&mut self, call: &ast::Function) -> Result<Option<Typed>, Error> {
-        let Some((name, list)) = sql_json_call(call) else { return Ok(None) };
-        self.require_level_to_store(SQL_JSON_LEVEL, format_args!("{}", name.to_uppercase()))?;
-        let (mut returning, mut keeps_nulls) = (None, name.starts_with("json_object"));
-        let mut rest = ast::FunctionArgumentList { args: Vec::new(), clauses: Vec::new(), duplicate_treatment: None };
-        for clause in &list.clauses {
-            match clause {
-                Clause::JsonReturningClause(clause) => returning = Some(&clause.data_type),
-                Clause::JsonNullClause(clause) => keeps_nulls = *clause == ast::JsonNullClause::NullOnNull,
-                other => rest.clauses.push(other.clone()),
-            }
+        let Some(form) = json_form(call) else { return Ok(None) };
+        self.require_level_to_store(SQL_JSON_LEVEL, form.name())?;
+        let is_aggregate = matches!(form, JsonForm::ObjectAggregate | JsonForm::ArrayAggregate);
+        if !is_aggregate && (call.filter.is_some() || call.over.is_some()) {
+            return Err(Error::syntax(format!("{} is not an aggregate function", form.name())));
         }
-        let malformed = || Error::syntax(format!("invalid arguments of {}", name.to_uppercase()));
-        let written: Option<Vec<&ast::Expr>> = list.args.iter().map(plain).collect();
-        let mut written = written.filter(|_| list.duplicate_treatment.is_none()).ok_or_else(malformed)?;
-        let builder = match (&name[..], keeps_nulls) {
-            ("json_object" | "json_objectagg", false) => {
-                return Err(Error::unsupported("ABSENT ON NULL for an object", "Use jsonb_strip_nulls, or FILTER."));
+        let list = match &call.args {
+            FunctionArguments::List(list) => list,
+            FunctionArguments::Subquery(query) => {
+                let (rows, element) = self.list_subquery(query)?;
+                let function = json_array_of_rows(element);
+                let ty = function.result.clone();
+                return Ok(Some(Typed::new(Expr::Function(Box::new(function), vec![rows]), ty)));
             }
-            ("json_object", true) => "json_build_object",
-            ("json_objectagg", true) => "json_object_agg",
-            ("json_array", false) if !written.is_empty() => "quorate_json_array",
-            ("json_array", _) => "json_build_array",
-            ("json_arrayagg", true) => "json_agg",
-            ("json_arrayagg", false) => "json_agg_strict",
-            _ => {
-                let [document, path] = written[..] else { return Err(malformed()) };
-                return self.json_query(&name, [document, path], returning).map(Some);
-            }
+            FunctionArguments::None => return Ok(None),
         };
-        if name.starts_with("json_object") {
-            let members: Option<Vec<_>> = written.into_iter().map(json_member).collect();
-            written = members.ok_or_else(malformed)?.into_iter().flat_map(|(key, value)| [key, value]).collect();
-        }
-        rest.args = written.iter().map(|it| FunctionArg::Unnamed(FunctionArgExpr::Expr(it.deep_copy()))).collect();
-        let name = vec![ast::Ident::new("pg_catalog"), ast::Ident::new(builder)].into();
-        let built = self.function(&ast::Function { name, args: FunctionArguments::List(rest), ..call.clone() })?;
-        match returning {
-            Some(ty) => self.cast_to(built, ty).map(Some),
-            None => Ok(Some(built)),
-        }
+        let clauses = JsonClauses::of_call(form, list)?;
+        let built = match form {
+            JsonForm::Exists | JsonForm::Query | JsonForm::Value => return self.json_query(form, &clauses).map(Some),
+            JsonForm::Scalar => {
+                let value = self.expression(clauses.values[0].value)?;
+                let value = self.settle(value)?;
+                self.call("to_json", vec![value])?
+            }
+            JsonForm::Serialize => {
+                let json = self.json_input(clauses.values[0], &Type::JSON)?;
+                let text = self.coerce(Typed::new(json, Type::JSON), &Type::Text, CastContext::Explicit)?;
+                Typed::new(text, Type::Text)
+            }
+            _ => self.json_constructor(form, call, list, &clauses)?,
+        };
+        let Some(written) = clauses.ty else { return Ok(Some(built)) };
+        self.json_result(form, built, written).map(Some)
     }
 
-    fn json_query(
-        &mut self,
-        name: &str,
-        [document, path]: [&ast::Expr; 2],
-        returning: Option<&ast::DataType>,
-    ) -> Result<Typed, Error> {
-        let document = self.expression(document)?;
-        let document = Typed::new(self.coerce(document, &Type::JSONB, CastContext::Explicit)?, Type::JSONB);
-        let mut arguments = vec![document, self.expression(path)?];
-        let ty = returning.map(|ty| self.type_named(ty)).transpose()?;
-        match ty {
-            None => {}
-            Some(ty) if name == "json_value" && !ty.is_string() => {
-                arguments.push(Typed::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), ty.base()));
-            }
-            Some(Type::Text | Type::JSON | Type::JSONB) if name != "json_exists" => {}
-            Some(ty) => {
-                let feature = format!("RETURNING {ty} in {}", name.to_uppercase());
-                return Err(Error::unsupported(feature, "Cast the result instead."));
-            }
+    /// A document as `json` or `jsonb`.
+    pub(crate) fn json_input(&mut self, input: JsonInput<'_>, ty: &Type) -> Result<Expr, Error> {
+        let mut value = self.expression(input.value)?;
+        if value.ty == Type::Bytea {
+            value = self.call("convert_from", vec![value, utf8()])?;
         }
-        let result = self.call(&format!("quorate_{name}"), arguments)?;
-        returning.map_or(Ok(result.clone()), |ty| self.cast_to(result, ty))
+        if input.is_formatted && !value.ty.is_string() && !matches!(value.ty, Type::Unknown | Type::JSON | Type::JSONB)
+        {
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, "cannot use non-string types with FORMAT JSON"));
+        }
+        self.coerce(value, ty, CastContext::Explicit)
+    }
+
+    fn json_constructor(
+        &mut self,
+        form: JsonForm,
+        call: &ast::Function,
+        list: &ast::FunctionArgumentList,
+        clauses: &JsonClauses<'_>,
+    ) -> Result<Typed, Error> {
+        let keeps_nulls = clauses.keeps_nulls.unwrap_or(matches!(form, JsonForm::Object | JsonForm::ObjectAggregate));
+        let mut arguments = Vec::from_iter(clauses.values.iter().map(argument));
+        let builder = match (form, keeps_nulls, clauses.has_unique_keys) {
+            (JsonForm::Object, ..) => {
+                let options = [!keeps_nulls, clauses.has_unique_keys];
+                arguments.splice(0..0, options.map(|option| ast::Expr::value(ast::Value::Boolean(option))));
+                "quorate_json_object"
+            }
+            (JsonForm::ObjectAggregate, true, false) => "json_object_agg",
+            (JsonForm::ObjectAggregate, false, false) => "json_object_agg_strict",
+            (JsonForm::ObjectAggregate, true, true) => "json_object_agg_unique",
+            (JsonForm::ObjectAggregate, false, true) => "json_object_agg_unique_strict",
+            (JsonForm::ArrayAggregate, true, _) => "json_agg",
+            (JsonForm::ArrayAggregate, false, _) => "json_agg_strict",
+            (_, false, _) if !arguments.is_empty() => "quorate_json_array",
+            _ => "json_build_array",
+        };
+        let order = list.clauses.iter().filter(|clause| matches!(clause, FunctionArgumentClause::OrderBy(_)));
+        let args = FunctionArguments::List(ast::FunctionArgumentList {
+            args: arguments.into_iter().map(|value| FunctionArg::Unnamed(FunctionArgExpr::Expr(value))).collect(),
+            clauses: order.cloned().collect(),
+            duplicate_treatment: None,
+        });
+        let name = vec![ast::Ident::new("pg_catalog"), ast::Ident::new(builder)].into();
+        let built = self.function(&ast::Function { name, args, ..call.clone() })?;
+        // Without RETURNING, a `jsonb` argument makes the result `jsonb`.
+        let Expr::Function(function, _) = &built.expr else { return Ok(built) };
+        let has_jsonb = |ty: &Type| *ty == Type::JSONB;
+        let is_binary = match (form, function.arguments.last().and_then(Type::element)) {
+            (JsonForm::ArrayAggregate, Some(element)) => has_jsonb(element),
+            (JsonForm::ObjectAggregate, Some(row)) => {
+                row.fields().unwrap_or_default().iter().any(|it| has_jsonb(&it.ty))
+            }
+            _ => function.arguments.iter().any(has_jsonb),
+        };
+        if !is_binary || clauses.ty.is_some() {
+            return Ok(built);
+        }
+        Ok(Typed::new(self.coerce(built, &Type::JSONB, CastContext::Explicit)?, Type::JSONB))
+    }
+
+    /// Applies the RETURNING clause of a constructor. A string that is too long is an error, and is not cut.
+    fn json_result(&mut self, form: JsonForm, built: Typed, written: &ast::DataType) -> Result<Typed, Error> {
+        let (ty, domain) = self.type_and_domain(written)?;
+        let value = match ty {
+            Type::Bytea => {
+                let text = Typed::new(self.coerce(built, &Type::Text, CastContext::Explicit)?, Type::Text);
+                self.call("convert_to", vec![text, utf8()])?.expr
+            }
+            _ if form == JsonForm::Serialize && !ty.is_string() => {
+                let message = format!("cannot use type {} in RETURNING clause of JSON_SERIALIZE()", ty.plain_name());
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+            _ => self.coerce(built, &ty, CastContext::Assignment)?,
+        };
+        let value = match domain {
+            Some(id) => self.checked_by_domain(value, &ty, id)?,
+            None => value,
+        };
+        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, ty) })
     }
 }

@@ -19,6 +19,7 @@ use crate::logical::expression::Expr;
 use crate::logical::query::{BoundQuery, BoundScan, BoundSource};
 use crate::logical::relational::Node;
 use crate::parse::ddl::PolicyCommand;
+use crate::parse::sql_json::has_json_clauses;
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{TableName, fold};
 use crate::storage::Past;
@@ -91,6 +92,9 @@ impl Binder<'_> {
                 ..
             }
             | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+                if has_json_clauses(args) && !*with_ordinality && name.to_string().eq_ignore_ascii_case("json_table") {
+                    return self.json_table(args, alias.as_ref());
+                }
                 let name = self.called_name(name)?;
                 self.function_source(&name, args, alias.as_ref(), *with_ordinality)
             }

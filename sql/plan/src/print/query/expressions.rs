@@ -6,11 +6,11 @@ use super::direction;
 use crate::bind::binder::Typed;
 use crate::bind::expressions::operators::unnested;
 use crate::bind::expressions::records::{is_all_fields, row_items};
-use crate::bind::expressions::sql_json::sql_json_call;
 use crate::catalog::definition::qualified_name;
 use crate::functions::{BinaryOp, overloads};
 use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
+use crate::parse::sql_json::{has_json_clauses, json_form};
 use crate::parse::syntax::{self, DeepCopy, Rewritten};
 use crate::parse::{ALL_FIELDS, FrameExclusion, fold, is_variadic_marker, long_list};
 use crate::print::definitions::{Piece, Printer, Rank};
@@ -384,14 +384,20 @@ impl Printer<'_> {
 
     pub(super) fn table_function(&mut self, name: &ast::ObjectName, arguments: &[FunctionArg]) -> Option<String> {
         let plain = fold(name.0.last()?.as_ident()?);
+        if has_json_clauses(arguments) {
+            return Some(format!("JSON_TABLE({})", self.json_arguments(arguments)?));
+        }
         let is_keyword = matches!(&plain[..], "coalesce" | "nullif" | "greatest" | "least");
         let callee = if is_keyword { plain.to_uppercase() } else { self.callee(name)? };
         Some(format!("{callee}({})", self.arguments(arguments, &[])?))
     }
 
     fn function(&mut self, expr: &ast::Expr, call: &ast::Function) -> Option<String> {
-        if sql_json_call(call).is_some() {
-            return None;
+        if let Some(form) = json_form(call)
+            && let bound = self.bind(expr)?.expr
+            && !self.calls_routine(call, &bound)
+        {
+            return self.json_call(form, call);
         }
         let name = fold(call.name.0.last()?.as_ident()?);
         let list = match &call.args {
@@ -458,6 +464,10 @@ impl Printer<'_> {
         if !call.within_group.is_empty() {
             text += &format!(" WITHIN GROUP ({})", self.order_by(&call.within_group)?);
         }
+        self.with_filter_and_window(text, call)
+    }
+
+    pub(super) fn with_filter_and_window(&mut self, mut text: String, call: &ast::Function) -> Option<String> {
         if let Some(filter) = &call.filter {
             text += &format!(" FILTER (WHERE {})", self.condition(filter, Rank::Loose)?);
         }
@@ -492,7 +502,7 @@ impl Printer<'_> {
         Some(self.key_text(key, text))
     }
 
-    fn order_by(&mut self, keys: &[ast::OrderByExpr]) -> Option<String> {
+    pub(super) fn order_by(&mut self, keys: &[ast::OrderByExpr]) -> Option<String> {
         let keys = keys.iter().map(|key| Some(self.inner_key(&key.expr)? + &direction(key)?));
         Some(format!("ORDER BY {}", keys.collect::<Option<Vec<_>>>()?.join(", ")))
     }
