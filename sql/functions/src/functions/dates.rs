@@ -340,3 +340,9 @@ pub(super) fn time_of_day(context: Context<'_>, _: &[Value]) -> Result<Value> {
     let zone = zone.abbreviation_at(utc);
     Ok(Value::text(format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02}.{micro:06} {year} {zone}")))
 }
+
+/// AT LOCAL: the conversion between the two kinds of timestamp in the session's time zone.
+pub(super) fn at_local(context: &dyn EvalContext, function: &super::FunctionSig, a: &[Value]) -> Result<Value> {
+    let (from, to) = (&function.arguments[0], &function.result);
+    crate::cast::cast(context, a[0].clone(), from, to, crate::cast::CastContext::Explicit)
+}

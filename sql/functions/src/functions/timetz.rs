@@ -69,3 +69,9 @@ fn at_time_zone(context: Context<'_>, value: &Value, zone: &Value) -> Result<Val
     let offset = dates::zone_argument(zone)?.offset_at(context.transaction_timestamp());
     Ok(Value::of(TimeTz::at_offset(value.datum::<TimeTz>()?.utc(), offset)))
 }
+
+/// AT LOCAL: the same moment at the offset that the session's time zone has now.
+pub(super) fn at_local(context: Context<'_>, a: &[Value]) -> Result<Value> {
+    let offset = context.format().time_zone.offset_at(context.transaction_timestamp());
+    Ok(Value::of(TimeTz::at_offset(a[0].datum::<TimeTz>()?.utc(), offset)))
+}

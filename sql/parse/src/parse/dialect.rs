@@ -8,7 +8,7 @@
 use std::any::TypeId;
 use std::cell::Cell;
 
-use sqlparser::ast::{BinaryOperator, CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOperator};
+use sqlparser::ast::{self, BinaryOperator, CastKind, Expr, Ident, InTarget, ObjectNamePart, UnaryOperator};
 use sqlparser::dialect::{BindPlaceholderStyle, Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -22,6 +22,19 @@ use crate::keywords;
 /// Whether it is the postfix operator ISNULL, which the library would read as an alias.
 pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
     matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
+}
+
+fn sees_at_local(parser: &Parser) -> bool {
+    parser.peek_keyword(Keyword::AT) && super::is_word(parser.peek_nth_token_ref(1), "LOCAL")
+}
+
+/// `value AT LOCAL` as the call that it stands for.
+fn at_local(parser: &mut Parser, value: &Expr) -> Expr {
+    (0..2).for_each(|_| parser.advance_token());
+    let args = vec![ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(value.deep_copy()))];
+    let list = ast::FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() };
+    let name = vec![Ident::new("pg_catalog"), Ident::new("timezone")];
+    Expr::Function(super::sql_json::call_of(name, ast::FunctionArguments::List(list)))
 }
 
 /// Marks words as names where the library would take them for keywords without asking the dialect. `TOP 10` and
@@ -486,6 +499,9 @@ impl Dialect for QuorateDialect {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(expr.deep_copy()))));
         }
+        if sees_at_local(parser) {
+            return Some(Ok(at_local(parser, expr)));
+        }
         if let Some(quantified) = quantified_operator(parser, expr) {
             return Some(quantified);
         }
@@ -518,6 +534,9 @@ impl Dialect for QuorateDialect {
         }
         if parser.peek_token_ref().token == Token::AtSign {
             return Some(Ok(self.prec_value(Precedence::PgOther)));
+        }
+        if sees_at_local(parser) {
+            return Some(Ok(self.prec_value(Precedence::AtTz)));
         }
         self.postgresql.get_next_precedence(parser)
     }

@@ -1,6 +1,6 @@
 //! Declarations of the functions and operators on dates, times and intervals.
 
-use crate::functions::registry::definition::{Definition, function, operator};
+use crate::functions::registry::definition::{Definition, function, operator, typed};
 use crate::functions::{date_make, date_parts, dates, time_format};
 
 pub(super) const LEVEL_2: &[Definition] = &[
@@ -130,6 +130,9 @@ pub(super) const LEVEL_3: &[Definition] = &[
 ];
 
 pub(super) const LEVEL_4: &[Definition] = &[
+    typed("timezone(timestamptz) -> timestamp", dates::at_local).stable(),
+    typed("timezone(timestamp) -> timestamptz", dates::at_local).stable(),
+    function("timezone(timetz) -> timetz", crate::functions::timetz::at_local).stable(),
     function("date_add(timestamptz, interval) -> timestamptz", dates::shift::<false>).stable(),
     function("date_add(timestamptz, interval, text) -> timestamptz", dates::shift::<false>),
     function("date_subtract(timestamptz, interval) -> timestamptz", dates::shift::<true>).stable(),

@@ -54,7 +54,6 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
     ("^ WITHOUT OVERLAPS", "WITHOUT OVERLAPS", "Use EXCLUDE USING gist (key WITH =, period WITH &&)."),
     ("^ FORMAT JSON", "FORMAT JSON in this place", "Cast the value to json."),
-    ("^ AT LOCAL", "AT LOCAL", "Use AT TIME ZONE current_setting('TimeZone')."),
     ("^ ALL IN TABLESPACE", "ALL IN TABLESPACE", NO_HINT),
     ("^ GRANTED BY", "GRANTED BY", "Omit it, or use SET ROLE first."),
     ("ON ^ LARGE OBJECT", "a privilege on a large object", NO_HINT),
