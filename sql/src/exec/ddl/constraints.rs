@@ -62,6 +62,13 @@ fn adoptable_index(table: &Table, name: &str) -> Result<usize, Error> {
 }
 
 impl Editor<'_> {
+    /// The id of the column whose NOT NULL constraint a name means. Only a database that reports version 18 has these.
+    pub(super) fn not_null_column(&self, table: &Table, name: &str) -> Option<usize> {
+        let may_be_meant = self.context.settings.reports_18() && table.constraint(name).is_none();
+        let found = table.not_null_constraints().find(|constraint| may_be_meant && constraint.name() == name)?;
+        found.columns(table).pop()
+    }
+
     /// The `operations` with each NOT NULL constraint that they add or drop also set or dropped at its column, which
     /// partitions and children then follow. `None` if there is none.
     pub(super) fn not_null_constraints_as_columns(
@@ -76,11 +83,8 @@ impl Editor<'_> {
             AlterOperation::AddConstraint(ConstraintDefinition { rule: Rule::NotNull(column), .. }) => {
                 Some(vec![change(column, true), operation.clone()])
             }
-            AlterOperation::DropConstraint { name, .. }
-                if self.context.settings.reports_18() && table.constraint(name).is_none() =>
-            {
-                let found = table.not_null_constraints().find(|constraint| constraint.name() == name)?;
-                Some(vec![change(&table.column_by_id(found.columns(table)[0]).name, false)])
+            AlterOperation::DropConstraint { name, .. } => {
+                Some(vec![change(&table.column_by_id(self.not_null_column(table, name)?).name, false)])
             }
             _ => None,
         };
@@ -345,6 +349,9 @@ impl Editor<'_> {
 
     pub(super) async fn validate_constraint(&mut self, id: u32, name: &str) -> Result<(), Error> {
         let mut table = self.table(id);
+        if self.not_null_column(&table, name).is_some() {
+            return Ok(());
+        }
         match table.find_constraint(name)? {
             Constraint::Key(_) | Constraint::Trigger(_) => return Err(is_not("foreign key or check", &table, name)),
             constraint if constraint.is_valid() => return Ok(()),

@@ -160,6 +160,16 @@ impl Editor<'_> {
 
     pub(super) fn rename_constraint(&mut self, id: u32, from: &str, to: &str) -> Result<(), Error> {
         let mut table = self.table(id);
+        if let Some(column) = self.not_null_column(&table, from) {
+            self.require_level(quorate_levels::Feature::NotNullNames.level(), "renaming a NOT NULL constraint")?;
+            if self.not_null_column(&table, to).is_some() {
+                let message = format!("constraint \"{to}\" for relation \"{}\" already exists", table.name);
+                return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+            }
+            admit_constraint(&table, to)?;
+            table.not_null_names.insert(column as u32, to.to_owned());
+            return self.save(table);
+        }
         if let Constraint::Key(index) = table.find_constraint(from)? {
             return self.rename_index(index.id, to);
         }
