@@ -14,7 +14,7 @@ use crate::catalog::Table;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
-use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule, Timing};
+use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule};
 use crate::parse::{Ddl, TableName, type_references};
 use crate::physical::select::SelectPlan;
 use crate::physical::statement::{InsertPlan, InsertSource};
@@ -110,13 +110,7 @@ fn definition(create: &CreateTable, query: &SelectPlan, context: &StatementConte
     // Only key columns can be hashed, and this statement has no other way to declare a key.
     if let Some(DistributeBy::Hash(columns)) = &create.distribute_by {
         let rule = Rule::PrimaryKey { columns: columns.clone(), include: Vec::new() };
-        plain.constraints.push(ConstraintDefinition {
-            name: None,
-            rule,
-            timing: Timing::NotDeferrable,
-            valid: true,
-            is_private: false,
-        });
+        plain.constraints.push(ConstraintDefinition::plain(None, rule));
     }
     Ok(plain)
 }

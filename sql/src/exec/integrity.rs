@@ -71,7 +71,7 @@ impl Obligations {
     pub(super) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
         let mut has_gone = false;
         let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.pick(columns, row)));
-        for key in &table.foreign_keys {
+        for key in table.foreign_keys.iter().filter(|key| !key.is_unenforced) {
             if let [old, Some(new)] = both(&key.columns)
                 && old.as_ref() != Some(&new)
                 && !table.disabled_foreign_keys.contains(&key.id)
@@ -80,7 +80,7 @@ impl Obligations {
                 self.note_values(key.id, new);
             }
         }
-        for reference in &table.references {
+        for reference in table.references.iter().filter(|it| !it.is_unenforced) {
             if let [Some(old), new] = both(&reference.referenced)
                 && !new.as_ref().is_some_and(|new| new.iter().zip(&old).all(|(new, old)| is_identical(new, old)))
                 && !old.iter().any(Value::is_null)

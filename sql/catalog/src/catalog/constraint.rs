@@ -22,6 +22,9 @@ pub struct Check {
     /// The oldest semantics under which a row may have passed it.
     #[serde(skip)]
     pub semantics: Semantics,
+    /// NOT ENFORCED. Such a check is never `valid`.
+    #[serde(skip)]
+    pub is_unenforced: bool,
 }
 
 /// A foreign key, kept with the child table.
@@ -43,6 +46,9 @@ pub struct ForeignKey {
     pub timing: Timing,
     /// It holds for the rows from before it, too.
     pub valid: bool,
+    /// NOT ENFORCED. Such a key is never `valid`.
+    #[serde(skip)]
+    pub is_unenforced: bool,
 }
 
 /// A foreign key as its parent knows it. So the parent's description changes with a new child, and who planned with the old one is found out (rule 14).
@@ -51,6 +57,9 @@ pub struct Reference {
     pub child: u32,
     pub foreign_key: u32,
     pub referenced: Vec<usize>,
+    /// A copy of [`ForeignKey::is_unenforced`].
+    #[serde(skip)]
+    pub is_unenforced: bool,
 }
 
 /// A foreign key with all that it names.
@@ -136,6 +145,14 @@ impl Constraint<'_> {
             Constraint::Check(check) => check.valid,
             Constraint::Foreign(key) => key.valid,
             Constraint::Trigger(_) | Constraint::NotNull { .. } => true,
+        }
+    }
+
+    pub fn is_enforced(&self) -> bool {
+        match self {
+            Constraint::Check(check) => !check.is_unenforced,
+            Constraint::Foreign(key) => !key.is_unenforced,
+            Constraint::Key(_) | Constraint::Trigger(_) | Constraint::NotNull { .. } => true,
         }
     }
 

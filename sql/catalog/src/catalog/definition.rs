@@ -121,5 +121,5 @@ pub fn constraint_definition(
     }
     text += word(constraint.timing() != Timing::NotDeferrable, " DEFERRABLE");
     text += word(constraint.timing() == Timing::InitiallyDeferred, " INITIALLY DEFERRED");
-    text + word(!constraint.is_valid(), " NOT VALID")
+    text + if constraint.is_enforced() { word(!constraint.is_valid(), " NOT VALID") } else { " NOT ENFORCED" }
 }

@@ -200,6 +200,8 @@ impl Description {
         let to_decode = if table.is_in_inheritance_tree() { Feature::Inheritance.level() } else { to_decode };
         let is_referenced_tree = table.is_partitioned() && !table.references.is_empty();
         let to_decode = if is_referenced_tree { Feature::PartitionedReferences.level() } else { to_decode };
+        let is_unenforced = table.constraints().any(|it| !it.is_enforced());
+        let to_decode = if is_unenforced { Feature::UnenforcedConstraints.level() } else { to_decode };
         let of_indexes = table.stored_indexes().map(|index| index.semantics);
         let of_checks = table.checks.iter().map(|check| check.semantics);
         let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));

@@ -109,7 +109,9 @@ impl Reader<'_> {
         } else if self.words(&["VALIDATE", "CONSTRAINT"]) {
             AlterOperation::ValidateConstraint(self.identifier()?)
         } else if self.words(&["ALTER", "CONSTRAINT"]) {
-            AlterOperation::AlterConstraint(self.identifier()?, self.timing()?)
+            let (name, first, start) = (self.identifier()?, self.enforcement(), self.parser.index());
+            let timing = Some(self.timing()?).filter(|_| self.parser.index() > start);
+            AlterOperation::AlterConstraint { name, timing, is_enforced: first.or_else(|| self.enforcement()) }
         } else if self.word("ALTER") {
             self.word("COLUMN");
             let column = self.identifier()?;

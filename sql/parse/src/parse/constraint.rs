@@ -194,16 +194,25 @@ impl Reader<'_> {
     }
 
     fn with_attributes(&mut self, name: Option<String>, rule: Rule) -> Result<ConstraintDefinition, Stop> {
-        let is_private = self.words(&["NO", "INHERIT"]);
-        if self.words(&["NOT", "ENFORCED"]) {
-            return Err(Error::unsupported("NOT ENFORCED", "Leave the constraint out, or use NOT VALID.").into());
+        let (mut is_private, mut valid, mut timing, mut is_enforced) = (false, true, Timing::NotDeferrable, None);
+        // The attributes may come in any order.
+        loop {
+            let start = self.parser.index();
+            is_private = is_private || self.words(&["NO", "INHERIT"]);
+            valid = valid && !self.words(&["NOT", "VALID"]);
+            is_enforced = is_enforced.or_else(|| self.enforcement());
+            if timing == Timing::NotDeferrable {
+                timing = self.timing()?;
+            }
+            if self.parser.index() == start {
+                break;
+            }
         }
-        self.word("ENFORCED");
-        let not_valid = self.words(&["NOT", "VALID"]);
-        let timing = self.timing()?;
-        let valid = !(not_valid || self.words(&["NOT", "VALID"]));
-        let is_private = is_private || self.words(&["NO", "INHERIT"]);
+        let is_unenforced = is_enforced == Some(false);
         let (feature, hint) = match (&rule, timing != Timing::NotDeferrable, valid) {
+            _ if is_unenforced && !matches!(rule, Rule::Check(_) | Rule::ForeignKey(_)) => {
+                ("NOT ENFORCED on a constraint other than a check or a foreign key", "Leave it out.")
+            }
             (Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_), true, _) => {
                 ("a DEFERRABLE primary key", "Use NOT NULL and UNIQUE ... DEFERRABLE.")
             }
@@ -219,9 +228,14 @@ impl Reader<'_> {
                 _,
                 false,
             ) => ("NOT VALID on a primary key or unique constraint", "Leave it out."),
-            _ => return Ok(ConstraintDefinition { name, rule, timing, valid, is_private }),
+            _ => return Ok(ConstraintDefinition { name, rule, timing, valid, is_private, is_unenforced }),
         };
         Err(Error::unsupported(feature, hint).into())
+    }
+
+    /// `[[NOT] ENFORCED]`
+    pub(super) fn enforcement(&mut self) -> Option<bool> {
+        self.word("ENFORCED").then_some(true).or_else(|| self.words(&["NOT", "ENFORCED"]).then_some(false))
     }
 
     /// `[[NOT] DEFERRABLE] [INITIALLY DEFERRED | INITIALLY IMMEDIATE]`, in either order.

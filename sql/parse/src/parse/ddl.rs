@@ -295,6 +295,16 @@ pub struct ConstraintDefinition {
     pub valid: bool,
     /// NO INHERIT was written.
     pub is_private: bool,
+    /// NOT ENFORCED was written.
+    pub is_unenforced: bool,
+}
+
+impl ConstraintDefinition {
+    /// A constraint without attributes.
+    pub fn plain(name: Option<String>, rule: Rule) -> ConstraintDefinition {
+        let timing = Timing::NotDeferrable;
+        ConstraintDefinition { name, rule, timing, valid: true, is_private: false, is_unenforced: false }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -415,7 +425,11 @@ pub enum AlterOperation {
         from: String,
         to: String,
     },
-    AlterConstraint(String, Timing),
+    AlterConstraint {
+        name: String,
+        timing: Option<Timing>,
+        is_enforced: Option<bool>,
+    },
     ValidateConstraint(String),
     SetTriggerState(TriggerSelection, TriggerState),
     EnableRowSecurity(bool),

@@ -128,7 +128,7 @@ system_table! {
         "confdelsetcols" "int2[]" = link.map(|link| column_numbers(&link.key.set_on_delete));
         "conexclop" "oid[]" = exclusion_of(&constraint).map(exclusion_operators);
         "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
-        "conenforced" "bool" = true;
+        "conenforced" "bool" = constraint.is_enforced();
         "conperiod" "bool" = false;
     }
 }
@@ -146,7 +146,7 @@ system_table! {
         "constraint_type" "varchar" = constraint.kind();
         "is_deferrable" "varchar" = yes(constraint.timing() != Timing::NotDeferrable);
         "initially_deferred" "varchar" = yes(constraint.timing() == Timing::InitiallyDeferred);
-        "enforced" "varchar" = "YES";
+        "enforced" "varchar" = yes(constraint.is_enforced());
         "nulls_distinct" "varchar" = match &constraint {
             Constraint::Key(index) if index.role == Role::Unique => Some(yes(!index.nulls_not_distinct)),
             _ => None,

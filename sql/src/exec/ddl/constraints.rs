@@ -94,7 +94,11 @@ impl Editor<'_> {
 
     pub(super) async fn add_constraint(&mut self, id: u32, definition: &ConstraintDefinition) -> Result<(), Error> {
         let (mut table, name) = (self.table(id), definition.name.as_deref());
-        let valid = definition.valid || self.created == Some(id);
+        let is_unenforced = definition.is_unenforced;
+        let valid = (definition.valid || self.created == Some(id)) && !is_unenforced;
+        if is_unenforced {
+            self.require_level(Feature::UnenforcedConstraints.level(), "NOT ENFORCED")?;
+        }
         // In PostgreSQL 15 the name of a NOT NULL constraint need not be unique.
         if let Some(name) = name.filter(|_| !matches!(definition.rule, Rule::NotNull(_))) {
             // Primary keys may share their names, as they could before there were other indexes.
@@ -158,6 +162,7 @@ impl Editor<'_> {
                     expression,
                     valid,
                     semantics: self.semantics,
+                    is_unenforced,
                 };
                 table.checks.push(check.clone());
                 if definition.is_private && !table.is_partitioned() && self.allows(Feature::Inheritance) {
@@ -171,7 +176,7 @@ impl Editor<'_> {
             Rule::ForeignKey(key) => {
                 let columns: Vec<String> = key.columns.iter().map(|(name, _)| name.clone()).collect();
                 let name = named(self, &table, &columns, "fkey");
-                self.add_foreign_key(&table, name, key, definition.timing, valid).await
+                self.add_foreign_key(&table, name, key, definition, valid).await
             }
         }
     }
@@ -213,7 +218,7 @@ impl Editor<'_> {
         child: &Table,
         name: String,
         definition: &ForeignKeyDefinition,
-        timing: Timing,
+        &ConstraintDefinition { timing, is_unenforced, .. }: &ConstraintDefinition,
         valid: bool,
     ) -> Result<(), Error> {
         let ForeignKeyDefinition { match_full, on_update, on_delete, .. } = *definition;
@@ -244,7 +249,12 @@ impl Editor<'_> {
         }
         let id = self.transaction.new_storage_id().await?;
         self.edit(parent.id, |parent| {
-            parent.references.push(Reference { child: child.id, foreign_key: id, referenced: referenced.clone() })
+            parent.references.push(Reference {
+                child: child.id,
+                foreign_key: id,
+                referenced: referenced.clone(),
+                is_unenforced,
+            })
         })?;
         let key = ForeignKey {
             id,
@@ -259,6 +269,7 @@ impl Editor<'_> {
             set_on_delete,
             timing,
             valid,
+            is_unenforced,
         };
         self.edit(child.id, |child| child.foreign_keys.push(key))?;
         // Only now, so that both tables are locked at once. A writer of the child may need the parent next.
@@ -355,6 +366,10 @@ impl Editor<'_> {
         match table.find_constraint(name)? {
             Constraint::Key(_) | Constraint::Trigger(_) => return Err(is_not("foreign key or check", &table, name)),
             constraint if constraint.is_valid() => return Ok(()),
+            constraint if !constraint.is_enforced() => {
+                let message = "cannot validate NOT ENFORCED constraint";
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
             _ => {}
         }
         table.checks.iter_mut().for_each(|check| check.valid |= check.name == name);
@@ -372,14 +387,33 @@ impl Editor<'_> {
         self.save(table)
     }
 
-    pub(super) fn set_timing(&mut self, id: u32, name: &str, timing: Timing) -> Result<(), Error> {
+    /// ALTER CONSTRAINT. A key that becomes enforced is validated.
+    pub(super) async fn alter_foreign_key(
+        &mut self,
+        id: u32,
+        name: &str,
+        timing: Option<Timing>,
+        is_enforced: Option<bool>,
+    ) -> Result<(), Error> {
         let mut table = self.table(id);
         table.find_constraint(name)?;
         let Some(key) = table.foreign_keys.iter_mut().find(|key| key.name == name) else {
             return Err(is_not("foreign key", &table, name));
         };
-        key.timing = timing;
-        self.save(table)
+        key.timing = timing.unwrap_or(key.timing);
+        let Some(is_enforced) = is_enforced.filter(|wanted| *wanted == key.is_unenforced) else {
+            return self.save(table);
+        };
+        self.require_level(Feature::UnenforcedConstraints.level(), "NOT ENFORCED")?;
+        (key.is_unenforced, key.valid) = (!is_enforced, is_enforced);
+        let (parent, own) = (key.parent, key.id);
+        self.save(table)?;
+        self.edit(parent, |parent| {
+            let references = parent.references.iter_mut().filter(|reference| reference.foreign_key == own);
+            references.for_each(|reference| reference.is_unenforced = !is_enforced);
+        })?;
+        Box::pin(self.pass_references_down(parent)).await?;
+        self.check_foreign_key(id, own).await
     }
 }
 

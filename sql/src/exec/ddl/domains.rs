@@ -74,6 +74,7 @@ impl Editor<'_> {
         self.context.binder().domain_condition(domain, &expression)?;
         let id = self.transaction.new_storage_id().await?;
         domain.checks.push(Check {
+            is_unenforced: false,
             id,
             name: name.clone(),
             expression,

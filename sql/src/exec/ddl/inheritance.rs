@@ -147,7 +147,7 @@ impl Editor<'_> {
         })?;
         for parent in parents {
             for check in parent.inheritable_checks() {
-                self.pass_check(id, &crate::catalog::Check { valid: true, ..check.clone() }).await?;
+                self.pass_check(id, &crate::catalog::Check { valid: !check.is_unenforced, ..check.clone() }).await?;
             }
             self.link_to_parent(id, parent)?;
         }
@@ -184,7 +184,9 @@ impl Editor<'_> {
             return Ok(false);
         };
         let text = self.context.binder().to_store(table, crate::bind::name_scope::Clause::Check, text)?;
-        if !self.context.binder().is_same_condition(table, [&known.expression, &text]) {
+        if known.is_unenforced != definition.is_unenforced
+            || !self.context.binder().is_same_condition(table, [&known.expression, &text])
+        {
             return Ok(false);
         }
         self.notice("00000", format!("merging constraint \"{name}\" with inherited definition"));

@@ -254,7 +254,7 @@ impl Editor<'_> {
                 | ColumnChange::DropIdentity { .. }
                 | ColumnChange::DropExpression { .. },
             ) if retypes => 0,
-            AlterOperation::AlterConstraint(..)
+            AlterOperation::AlterConstraint { .. }
             | AlterOperation::ValidateConstraint(_)
             | AlterOperation::Distribute(_) => 2,
             _ => 1,
@@ -321,7 +321,9 @@ impl Editor<'_> {
                     self.drop_constraint(id, name, *if_exists, *cascade).await?
                 }
                 AlterOperation::RenameConstraint { from, to } => self.rename_constraint(id, from, to)?,
-                AlterOperation::AlterConstraint(name, timing) => self.set_timing(id, name, *timing)?,
+                AlterOperation::AlterConstraint { name, timing, is_enforced } => {
+                    Box::pin(self.alter_foreign_key(id, name, *timing, *is_enforced)).await?
+                }
                 AlterOperation::ValidateConstraint(name) => self.validate_constraint(id, name).await?,
                 AlterOperation::SetTriggerState(selection, state) => self.set_trigger_state(id, selection, *state)?,
                 AlterOperation::EnableRowSecurity(value) => {
@@ -392,7 +394,7 @@ impl Editor<'_> {
             visited = ids.len();
             for link in catalog.links_to(&table)? {
                 let child = &link.child.name;
-                if ids.contains(&link.child.id) {
+                if ids.contains(&link.child.id) || (link.key.is_unenforced && !cascade) {
                     continue;
                 }
                 if !cascade {

@@ -27,7 +27,7 @@ fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option
         if table.view.is_some() || !rights.has(&table.acl, Privileges::TRUNCATE, |_| false) {
             return None;
         }
-        for reference in &table.references {
+        for reference in table.references.iter().filter(|it| *cascade || !it.is_unenforced) {
             if tables.iter().all(|known| known.id != reference.child) {
                 tables.push(catalog.table_by_id(reference.child).filter(|_| *cascade)?.clone());
             }

@@ -258,7 +258,8 @@ fn table_message(table: &Table) -> messages::Table {
         generated: pack(&column.generated),
         semantics: pack(&column.semantics),
     };
-    let reference = |Reference { child, foreign_key, referenced }: &Reference| messages::Reference {
+    let reference = |Reference { child, foreign_key, referenced, is_unenforced }: &Reference| messages::Reference {
+        is_unenforced: *is_unenforced,
         child: *child,
         foreign_key: *foreign_key,
         referenced: narrow_all(referenced),
@@ -313,7 +314,8 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
             semantics: unpack(&column.semantics)?,
         })
     })?;
-    let reference = |messages::Reference { child, foreign_key, referenced }| Reference {
+    let reference = |messages::Reference { child, foreign_key, referenced, is_unenforced }| Reference {
+        is_unenforced,
         child,
         foreign_key,
         referenced: widen_all(&referenced),
@@ -461,6 +463,7 @@ fn check_message(check: &Check) -> messages::Check {
         name: check.name.clone(),
         expression: check.expression.clone(),
         valid: check.valid,
+        is_unenforced: check.is_unenforced,
         semantics: pack(&check.semantics),
     }
 }
@@ -471,6 +474,7 @@ fn read_check(stored: messages::Check) -> Result<Check, Error> {
         name: stored.name,
         expression: stored.expression,
         valid: stored.valid,
+        is_unenforced: stored.is_unenforced,
         semantics: unpack(&stored.semantics)?,
     })
 }
@@ -489,6 +493,7 @@ fn foreign_key_message(foreign_key: &ForeignKey) -> messages::ForeignKey {
         set_on_delete: narrow_all(&foreign_key.set_on_delete),
         timing: pack(&foreign_key.timing),
         valid: foreign_key.valid,
+        is_unenforced: foreign_key.is_unenforced,
     }
 }
 
@@ -506,6 +511,7 @@ fn read_foreign_key(stored: messages::ForeignKey) -> Result<ForeignKey, Error> {
         set_on_delete: widen_all(&stored.set_on_delete),
         timing: unpack(&stored.timing)?,
         valid: stored.valid,
+        is_unenforced: stored.is_unenforced,
     })
 }
 

@@ -199,8 +199,7 @@ impl Reader<'_> {
                     return Err(Error::syntax("multiple default expressions").into());
                 }
             } else if let Some(rule) = self.rule(Some(Vec::new()))? {
-                let check =
-                    ConstraintDefinition { is_private: false, name, rule, timing: Timing::NotDeferrable, valid: true };
+                let check = ConstraintDefinition::plain(name, rule);
                 require_check(&check)?;
                 checks.push(check);
             } else if name.is_some() {

@@ -51,8 +51,11 @@ impl<'a> Binder<'a> {
     pub fn target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
         let triggers = self.bound_triggers(&table)?;
         let indexes = table.indexes.iter().map(|index| self.bound_index(&table, index)).collect::<Result<_, _>>()?;
-        let checks =
-            table.checks.iter().map(|check| self.over(&table, Clause::Check).stored_condition(&check.expression));
+        // A check that is not enforced is bound too, because DDL relies on that to find one that has become invalid.
+        let checks = table.checks.iter().map(|check| {
+            let condition = self.over(&table, Clause::Check).stored_condition(&check.expression)?;
+            Ok::<_, Error>(if check.is_unenforced { Expr::boolean(true) } else { condition })
+        });
         let mut generated = Vec::new();
         for (position, column) in table.columns.iter().enumerate() {
             if let Some(text) = column.generation() {

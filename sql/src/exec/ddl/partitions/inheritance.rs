@@ -13,7 +13,7 @@ use crate::catalog::{
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::{
-    Action, AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, Timing, TriggerEvent,
+    Action, AlterOperation, Change, ConstraintDefinition, Indexed, PartitionAction, Rule, TriggerEvent,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 
@@ -148,7 +148,7 @@ fn admit_parts(table: &Table) -> Result<(), Error> {
         let feature = "a foreign key action together with UPDATE or DELETE transition tables on a partitioned table";
         return Err(Error::unsupported(feature, "Use a row trigger instead."));
     }
-    if table.foreign_keys.iter().any(|key| !key.valid) {
+    if table.foreign_keys.iter().any(|key| !key.valid && !key.is_unenforced) {
         return Err(wrong_type(format!("cannot add NOT VALID foreign key on partitioned table \"{}\"", table.name))
             .with_detail("This feature is not yet supported on partitioned tables."));
     }
@@ -312,7 +312,9 @@ impl Editor<'_> {
                 }
                 if check.valid { self.validate_constraint(id, &check.name).await } else { Ok(()) }
             }
-            ([_, Inheritable::ForeignKey(key)], Some(copy)) => self.set_timing(id, copy.name(), key.timing),
+            ([_, Inheritable::ForeignKey(key)], Some(copy)) => {
+                Box::pin(self.alter_foreign_key(id, copy.name(), Some(key.timing), Some(!key.is_unenforced))).await
+            }
             ([Inheritable::Trigger(was), Inheritable::Trigger(trigger)], Some(Inheritable::Trigger(copy))) => {
                 let state = if scope.only || was.state == trigger.state { copy.state } else { trigger.state };
                 self.copy_trigger(parent, id, own, &Trigger { state, ..trigger.clone() })
@@ -399,7 +401,8 @@ impl Editor<'_> {
     }
 
     pub(in crate::exec::ddl) fn has_check(&self, child: &Table, check: &Check) -> Option<u32> {
-        let own = child.checks.iter().find(|own| own.name == check.name && (own.valid || !check.valid))?;
+        let is_as_strict = |own: &Check| (own.valid || !check.valid) && (check.is_unenforced || !own.is_unenforced);
+        let own = child.checks.iter().find(|own| own.name == check.name && is_as_strict(own))?;
         self.context.binder().is_same_condition(child, [&own.expression, &check.expression]).then_some(own.id)
     }
 
@@ -424,11 +427,9 @@ impl Editor<'_> {
         }
         let (name, rule) =
             (Some(check.name.clone()), Rule::Check(self.context.binder().with_visible_names(&check.expression)));
-        self.add_constraint(
-            child.id,
-            &ConstraintDefinition { name, rule, timing: Timing::NotDeferrable, valid: check.valid, is_private: false },
-        )
-        .await?;
+        let (valid, is_unenforced) = (check.valid, check.is_unenforced);
+        let definition = ConstraintDefinition { valid, is_unenforced, ..ConstraintDefinition::plain(name, rule) };
+        self.add_constraint(child.id, &definition).await?;
         Ok(self.table(child.id).find_constraint(&check.name)?.id())
     }
 
@@ -446,7 +447,8 @@ impl Editor<'_> {
             copy.name = self.made_up_name(child, &columns, "fkey");
         }
         let id = self.transaction.new_storage_id().await?;
-        let reference = Reference { child: child.id, foreign_key: id, referenced: key.referenced.clone() };
+        let (referenced, is_unenforced) = (key.referenced.clone(), key.is_unenforced);
+        let reference = Reference { child: child.id, foreign_key: id, referenced, is_unenforced };
         self.edit(key.parent, |referenced| referenced.references.push(reference))?;
         self.edit(child.id, |child| child.foreign_keys.push(ForeignKey { id, ..copy }))?;
         self.check_foreign_key(child.id, id).await.map(|()| id)

@@ -53,7 +53,7 @@ impl Editor<'_> {
         for (child, key) in references {
             let link = catalog.link(*child, *key)?;
             // A key that is NOT VALID must not get new orphans either.
-            let key = ForeignKey { valid: true, ..link.key.clone() };
+            let key = ForeignKey { valid: !link.key.is_unenforced, ..link.key.clone() };
             self.check_rows(link.child, &Constraint::Foreign(&key)).await.map_err(|mut error| {
                 if error.code == SqlState::FOREIGN_KEY_VIOLATION {
                     error.message =

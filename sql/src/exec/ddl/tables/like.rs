@@ -5,7 +5,7 @@ use crate::catalog::{Column, Constraint, Index, IndexKey, Part, Role, Table};
 use crate::error::Error;
 use crate::parse::ddl::{
     ColumnDefinition, ConstraintDefinition, CreateTable, Filling, IndexDefinition, IndexElement, Indexed, Like,
-    LikeOption, Rule, SequenceOptions, Timing,
+    LikeOption, Rule, SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::type_references;
@@ -74,8 +74,11 @@ impl Editor<'_> {
         }
         for check in source.checks.iter().filter(|_| like.included.contains(&LikeOption::Constraints)) {
             let (name, rule) = (Some(check.name.clone()), Rule::Check(self.as_written(&check.expression)));
-            let (timing, is_private) = (Timing::NotDeferrable, source.inheritance.private_checks.contains(&check.id));
-            self.add_constraint(id, &ConstraintDefinition { name, rule, timing, valid: true, is_private }).await?;
+            let (is_private, is_unenforced) =
+                (source.inheritance.private_checks.contains(&check.id), check.is_unenforced);
+            let definition =
+                ConstraintDefinition { is_private, is_unenforced, ..ConstraintDefinition::plain(name, rule) };
+            self.add_constraint(id, &definition).await?;
             let copy = self.table(id).find_constraint(&check.name)?.id();
             copies.push((Part::Constraint(check.id), Part::Constraint(copy)));
         }
@@ -137,7 +140,7 @@ impl Editor<'_> {
         };
         self.add_constraint(
             id,
-            &ConstraintDefinition { name: None, rule, timing: index.timing, valid: true, is_private: false },
+            &ConstraintDefinition { timing: index.timing, ..ConstraintDefinition::plain(None, rule) },
         )
         .await
     }

@@ -292,6 +292,8 @@ pub(super) struct Check {
     pub valid: bool,
     #[prost(bytes = "vec", tag = "5")]
     pub semantics: Vec<u8>,
+    #[prost(bool, tag = "41")]
+    pub is_unenforced: bool,
 }
 
 /// A foreign key, in the child table.
@@ -321,6 +323,8 @@ pub(super) struct ForeignKey {
     pub timing: Vec<u8>,
     #[prost(bool, tag = "12")]
     pub valid: bool,
+    #[prost(bool, tag = "41")]
+    pub is_unenforced: bool,
 }
 
 /// A foreign key, in the parent table.
@@ -332,6 +336,8 @@ pub(super) struct Reference {
     pub foreign_key: u32,
     #[prost(uint32, repeated, tag = "3")]
     pub referenced: Vec<u32>,
+    #[prost(bool, tag = "41")]
+    pub is_unenforced: bool,
 }
 
 /// The placement that a table is moving to.

@@ -83,8 +83,16 @@ fn random_table(rng: &mut StdRng) -> Table {
     column.generated = rng.random_bool(0.5).then_some(Generated::IdentityAlways);
     new.indexes.push(index(rng));
     let (name, expression) = (text(rng), text(rng));
-    new.checks.push(Check { id: rng.random(), name, expression, valid: rng.random(), semantics: semantics(rng) });
+    new.checks.push(Check {
+        id: rng.random(),
+        name,
+        expression,
+        valid: rng.random(),
+        semantics: semantics(rng),
+        is_unenforced: false,
+    });
     new.foreign_keys.push(ForeignKey {
+        is_unenforced: false,
         id: rng.random(),
         name: text(rng),
         columns: vec![1, 0],
@@ -98,7 +106,12 @@ fn random_table(rng: &mut StdRng) -> Table {
         timing: Timing::InitiallyImmediate,
         valid: rng.random(),
     });
-    new.references.push(Reference { child: rng.random(), foreign_key: rng.random(), referenced: vec![0] });
+    new.references.push(Reference {
+        child: rng.random(),
+        foreign_key: rng.random(),
+        referenced: vec![0],
+        is_unenforced: false,
+    });
     new.successor = optional_text(rng).map(|using| Successor {
         storage_id: rng.random(),
         column: 1,
@@ -165,6 +178,9 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
     (table.row_security, table.forces_row_security, table.is_unlogged) = rng.random();
     table.options.extend(table.is_unlogged.then(|| "fillfactor=70".to_owned()));
     table.disabled_foreign_keys = vec![rng.random()];
+    table.checks.iter_mut().for_each(|check| check.is_unenforced = rng.random());
+    table.foreign_keys.iter_mut().for_each(|key| key.is_unenforced = rng.random());
+    table.references.iter_mut().for_each(|reference| reference.is_unenforced = rng.random());
     for part in [Part::Query, Part::Trigger(rng.random()), Part::Policy(rng.random())] {
         table.set_uses(part, [Address { object: rng.random(), part: Part::Column(3) }]);
     }
