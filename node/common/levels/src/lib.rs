@@ -113,6 +113,8 @@ features! {
     RowVersions = 4,
     /// The default collation of a database, and keys that are stored in the order of a collation.
     Collations = 4,
+    /// Primary keys and unique constraints WITHOUT OVERLAPS.
+    TemporalKeys = 4,
     /// Checks and foreign keys that are NOT ENFORCED.
     UnenforcedConstraints = 4,
     /// The names of NOT NULL constraints.

@@ -120,8 +120,8 @@ impl Constraint<'_> {
     /// As SQL calls it.
     pub fn kind(&self) -> &'static str {
         match self {
-            Constraint::Key(index) if index.role == Role::Primary => "PRIMARY KEY",
-            Constraint::Key(index) if index.role == Role::Exclusion => "EXCLUDE",
+            Constraint::Key(index) if index.declared_role() == Role::Primary => "PRIMARY KEY",
+            Constraint::Key(index) if index.declared_role() == Role::Exclusion => "EXCLUDE",
             Constraint::Key(_) => "UNIQUE",
             Constraint::Check(_) => "CHECK",
             Constraint::Foreign(_) => "FOREIGN KEY",

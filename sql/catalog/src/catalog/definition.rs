@@ -72,7 +72,7 @@ fn index_body(table: &Table, index: &Index, show: Show<'_>, operator: &dyn Fn(us
 pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: Show<'_>) -> String {
     format!(
         "CREATE {}INDEX {} ON {}{} {}{}",
-        word(index.unique, "UNIQUE "),
+        word(index.is_declared_unique(), "UNIQUE "),
         quote_ident(&index.name),
         word(table.is_partitioned(), "ONLY "),
         table_name(table, omits_schema),
@@ -91,6 +91,10 @@ pub fn constraint_definition(
 ) -> String {
     let mut text = constraint.kind().to_owned();
     match constraint {
+        Constraint::Key(index) if index.temporal_role.is_some() => {
+            text += &format!(" ({} WITHOUT OVERLAPS)", column_list(table, &constraint.columns(table)));
+            text += &listed(" INCLUDE", table, &index.include);
+        }
         Constraint::Key(index) if index.role == Role::Exclusion => {
             text +=
                 &format!(" {}", index_body(table, index, show, &|at| format!(" WITH {}", index.exclusion[at].symbol)));

@@ -155,10 +155,7 @@ impl Table {
     /// # Errors
     /// 42P16 if there is one already, 42703 and 42701 for its columns.
     pub fn set_primary_key(&mut self, name: String, names: &Names) -> Result<(), Error> {
-        if self.primary_key.is_some() {
-            let message = format!("multiple primary keys for table \"{}\" are not allowed", self.name);
-            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
-        }
+        self.admit_primary_key()?;
         let mut columns = Vec::with_capacity(names.len());
         for (name, position) in names {
             let column = self.column(name).ok_or_else(|| missing_key_column(name, "key").located(*position))?;

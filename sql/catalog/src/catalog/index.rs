@@ -66,6 +66,9 @@ pub struct Index {
     /// have adjacent entries.
     #[serde(skip)]
     pub exclusion: Vec<ExclusionOperator>,
+    /// For a key WITHOUT OVERLAPS, which is enforced as [`Role::Exclusion`]: the role that it was declared with.
+    #[serde(skip)]
+    pub temporal_role: Option<Role>,
 }
 
 /// The operator of one key of an exclusion constraint. Stored in the catalog.
@@ -226,6 +229,16 @@ impl Index {
         self.keys.iter().filter_map(|part| part.order.collation.as_ref()).all(Collation::is_current)
     }
 
+    /// The role that the catalogs show.
+    pub fn declared_role(&self) -> Role {
+        self.temporal_role.unwrap_or(self.role)
+    }
+
+    /// Whether the catalogs show it as unique.
+    pub fn is_declared_unique(&self) -> bool {
+        self.unique || self.temporal_role.is_some()
+    }
+
     pub fn is_constraint(&self) -> bool {
         matches!(self.role, Role::Unique | Role::Primary | Role::Exclusion)
     }
@@ -334,7 +347,22 @@ impl Table {
             replaces: None,
             method: IndexMethod::default(),
             exclusion: Vec::new(),
+            temporal_role: None,
         })
+    }
+
+    /// The primary key WITHOUT OVERLAPS. It is not the key of the rows.
+    pub fn temporal_primary_key(&self) -> Option<&Index> {
+        self.indexes.iter().find(|index| index.temporal_role == Some(Role::Primary))
+    }
+
+    /// 42P16 if the table has a primary key of either kind.
+    pub fn admit_primary_key(&self) -> Result<(), Error> {
+        if self.primary_key.is_none() && self.temporal_primary_key().is_none() {
+            return Ok(());
+        }
+        let message = format!("multiple primary keys for table \"{}\" are not allowed", self.name);
+        Err(Error::new(crate::error::SqlState::INVALID_TABLE_DEFINITION, message))
     }
 
     /// The indexes that users know of, that of the primary key included.

@@ -1,15 +1,26 @@
 //! Columns and constraints, as CREATE TABLE and ALTER TABLE write them.
 
 use sqlparser::ast::ColumnOption;
+use sqlparser::tokenizer::Token;
 
 use super::ddl::{
-    Action, ColumnDefinition, ConstraintDefinition, Filling, ForeignKeyDefinition, IndexDefinition, IndexElement,
-    Indexed, Names, Rule, Timing,
+    AccessMethod, Action, ColumnDefinition, ConstraintDefinition, Filling, ForeignKeyDefinition, IndexDefinition,
+    IndexElement, IndexMethod, Indexed, Names, Rule, Timing,
 };
 use super::type_references::type_or_reference;
-use super::{Reader, Stop, stored};
+use super::{Reader, Stop, is_word, stored};
 use crate::error::Error;
 use crate::types::Type;
+
+fn ascending(column: String) -> IndexElement {
+    IndexElement {
+        indexed: Indexed::Column(column),
+        collation: None,
+        class: None,
+        descending: false,
+        nulls_first: false,
+    }
+}
 
 impl Reader<'_> {
     /// A column; the constraints written at it are added to `constraints`.
@@ -104,11 +115,48 @@ impl Reader<'_> {
             }
             self.parser.prev_token();
         }
+        if let Some(rule) = self.temporal_key()? {
+            return self.with_attributes(name, rule).map(Some);
+        }
         match self.rule(None)? {
             Some(rule) => self.with_attributes(name, rule).map(Some),
             None if name.is_some() => self.unexpected(),
             None => Ok(None),
         }
+    }
+
+    /// `{PRIMARY KEY | UNIQUE} (a, b WITHOUT OVERLAPS)`, if it comes next.
+    fn temporal_key(&mut self) -> Result<Option<Rule>, Stop> {
+        let ahead = (0..).map(|n| self.parser.peek_nth_token_ref(n));
+        let last =
+            ahead.take_while(|token| !matches!(token.token, Token::RParen | Token::EOF)).count().saturating_sub(2);
+        let has = |n, word| is_word(self.parser.peek_nth_token_ref(last + n), word);
+        if !has(0, "WITHOUT") || !has(1, "OVERLAPS") {
+            return Ok(None);
+        }
+        let is_primary = self.words(&["PRIMARY", "KEY"]);
+        if !is_primary && !self.word("UNIQUE") {
+            return Ok(None);
+        }
+        if self.nulls_not_distinct() {
+            return Err(
+                Error::unsupported("NULLS NOT DISTINCT with WITHOUT OVERLAPS", "Make the columns NOT NULL.").into()
+            );
+        }
+        let names = self.in_parentheses(|reader| {
+            let names = reader.list(Self::identifier)?;
+            if reader.words(&["WITHOUT", "OVERLAPS"]) { Ok(names) } else { reader.unexpected() }
+        })?;
+        if names.len() < 2 {
+            return Err(Error::syntax("constraint using WITHOUT OVERLAPS needs at least two columns").into());
+        }
+        let (keys, include) = (names.into_iter().map(ascending).collect(), self.include()?);
+        self.constraint_storage()?;
+        let method = IndexMethod { kind: AccessMethod::Gist, options: Vec::new() };
+        Ok(Some(Rule::TemporalKey {
+            is_primary,
+            index: IndexDefinition { method, keys, include, ..Default::default() },
+        }))
     }
 
     pub(super) fn constraint_name(&mut self) -> Result<Option<String>, Stop> {
@@ -132,14 +180,7 @@ impl Reader<'_> {
             Rule::UniqueUsingIndex(self.identifier()?)
         } else if self.word("UNIQUE") {
             let nulls_not_distinct = self.nulls_not_distinct();
-            let ascending = |(name, _)| IndexElement {
-                indexed: Indexed::Column(name),
-                collation: None,
-                class: None,
-                descending: false,
-                nulls_first: false,
-            };
-            let keys = columns(self)?.into_iter().map(ascending).collect();
+            let keys = columns(self)?.into_iter().map(|(name, _)| ascending(name)).collect();
             let include = self.include()?;
             self.constraint_storage()?;
             Rule::Unique(IndexDefinition { unique: true, nulls_not_distinct, keys, include, ..Default::default() })
@@ -224,7 +265,11 @@ impl Reader<'_> {
             }
             (Rule::Exclude(..), _, false) => ("NOT VALID on an exclusion constraint", "Leave it out."),
             (
-                Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) | Rule::Unique(_) | Rule::UniqueUsingIndex(_),
+                Rule::PrimaryKey { .. }
+                | Rule::PrimaryKeyUsingIndex(_)
+                | Rule::Unique(_)
+                | Rule::UniqueUsingIndex(_)
+                | Rule::TemporalKey { .. },
                 _,
                 false,
             ) => ("NOT VALID on a primary key or unique constraint", "Leave it out."),

@@ -318,6 +318,11 @@ pub enum Rule {
     UniqueUsingIndex(String),
     /// With the operator of each key.
     Exclude(IndexDefinition, Vec<String>),
+    /// A key whose last column is WITHOUT OVERLAPS.
+    TemporalKey {
+        is_primary: bool,
+        index: IndexDefinition,
+    },
     Check(String),
     ForeignKey(ForeignKeyDefinition),
     /// A NOT NULL constraint of a column that has a name, or that is written apart from its column.

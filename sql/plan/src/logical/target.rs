@@ -9,7 +9,8 @@ use super::partitions::{PartitionConstraint, Routing};
 use crate::cast::Cast;
 use crate::catalog::{Index, Table, entry_value};
 use crate::corrections::{Correction, Semantics};
-use crate::error::Error;
+use crate::error::{Error, SqlState};
+use crate::extended::range::Range;
 use crate::format::{DateOrder, FormatSettings, IntervalStyle, decode_text};
 use crate::functions::Volatility;
 use crate::key::STORAGE_ID_LENGTH;
@@ -110,6 +111,9 @@ impl BoundIndex {
         row: &[Value],
     ) -> Result<Option<Record>, Error> {
         let Some(values) = self.values(scope, row)? else { return Ok(None) };
+        if self.index.temporal_role.is_some() {
+            refuse_empty_period(table, &self.index, &values)?;
+        }
         let (mut key, exclusive) = (self.index.prefix(&values)?, self.index.is_exclusive(&values));
         crate::key::admit_length(key.len(), format_args!("a key in index \"{}\"", self.index.name))?;
         if !exclusive {
@@ -128,6 +132,15 @@ impl BoundIndex {
             exclusive,
         }))
     }
+}
+
+/// 23514 if the last column of a key WITHOUT OVERLAPS is an empty range, which would conflict with nothing.
+fn refuse_empty_period(table: &Table, index: &Index, values: &[Value]) -> Result<(), Error> {
+    let is_empty = values.last().and_then(|it| it.datum::<Range>().ok()).is_some_and(|range| range.bounds().is_none());
+    let Some(column) = index.keys.last().and_then(|key| key.column()).filter(|_| is_empty) else { return Ok(()) };
+    let (column, relation) = (&table.column_by_id(column).name, &table.name);
+    let message = format!("empty WITHOUT OVERLAPS value found in column \"{column}\" in relation \"{relation}\"");
+    Err(Error::new(SqlState::CHECK_VIOLATION, message).with_table(&*table.schema.name, relation))
 }
 
 impl Expr {

@@ -23,11 +23,20 @@ fn check_of<'c>(constraint: &Constraint<'c>) -> Option<&'c Check> {
 }
 
 fn constraints<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
-    with_triggers(sources).filter(|(_, it)| !matches!(it, Constraint::Trigger(_)) && exclusion_of(it).is_none())
+    with_triggers(sources).filter(|(_, it)| !matches!(it, Constraint::Trigger(_)) && it.kind() != "EXCLUDE")
 }
 
 fn exclusion_of<'c>(constraint: &'c Constraint<'_>) -> Option<&'c Index> {
     if let Constraint::Key(index) = constraint { (index.role == Role::Exclusion).then_some(&**index) } else { None }
+}
+
+/// `contype`. For version 15, pg_dump would write a key WITHOUT OVERLAPS as a plain key. It copies the definition of an
+/// exclusion constraint instead.
+fn kind_letter(sources: &Sources<'_>, constraint: &Constraint<'_>) -> String {
+    match exclusion_of(constraint) {
+        Some(index) if index.temporal_role.is_none() || !sources.settings.reports_18() => "x".to_owned(),
+        _ => constraint.kind()[..1].to_lowercase(),
+    }
 }
 
 fn exclusion_operators(index: &Index) -> Value {
@@ -99,7 +108,7 @@ system_table! {
         "oid" "oid" by Oid = Value::Oid(oids::constraint(constraint.id()));
         "conname" "name" by ConstraintName = constraint.name();
         "connamespace" "oid" by SchemaOid = Value::Oid(table.schema.oid());
-        "contype" "char" = exclusion_of(&constraint).map_or(&constraint.kind()[..1], |_| "x").to_lowercase();
+        "contype" "char" = kind_letter(sources, &constraint);
         "condeferrable" "bool" = constraint.timing() != Timing::NotDeferrable;
         "condeferred" "bool" = constraint.timing() == Timing::InitiallyDeferred;
         "convalidated" "bool" = constraint.is_valid();
@@ -129,7 +138,7 @@ system_table! {
         "conexclop" "oid[]" = exclusion_of(&constraint).map(exclusion_operators);
         "conbin" "text" = check_of(&constraint).map(|check| sources.show(table, &check.expression));
         "conenforced" "bool" = constraint.is_enforced();
-        "conperiod" "bool" = false;
+        "conperiod" "bool" = exclusion_of(&constraint).is_some_and(|index| index.temporal_role.is_some());
     }
 }
 
@@ -148,7 +157,7 @@ system_table! {
         "initially_deferred" "varchar" = yes(constraint.timing() == Timing::InitiallyDeferred);
         "enforced" "varchar" = yes(constraint.is_enforced());
         "nulls_distinct" "varchar" = match &constraint {
-            Constraint::Key(index) if index.role == Role::Unique => Some(yes(!index.nulls_not_distinct)),
+            Constraint::Key(index) if index.declared_role() == Role::Unique => Some(yes(!index.nulls_not_distinct)),
             _ => None,
         };
     }

@@ -40,9 +40,9 @@ system_table! {
         "indrelid" "oid" by OwnerOid = Value::Oid(table.id);
         "indnatts" "int2" = number(index.keys.len() + index.include.len());
         "indnkeyatts" "int2" = number(index.keys.len());
-        "indisunique" "bool" = index.unique;
+        "indisunique" "bool" = index.is_declared_unique();
         "indnullsnotdistinct" "bool" = index.nulls_not_distinct;
-        "indisprimary" "bool" = index.role == Role::Primary;
+        "indisprimary" "bool" = index.declared_role() == Role::Primary;
         "indisexclusion" "bool" = index.role == Role::Exclusion;
         "indimmediate" "bool" = index.timing == Timing::NotDeferrable;
         "indisclustered" "bool" = false;

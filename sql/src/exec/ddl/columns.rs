@@ -139,7 +139,10 @@ impl Editor<'_> {
                 column.default =
                     default.as_ref().map(|text| self.context.binder().default_to_store(text, was)).transpose()?;
             }
-            ColumnChange::NotNull(false) if old.key_columns().contains(&position) => {
+            ColumnChange::NotNull(false)
+                if old.key_columns().contains(&position)
+                    || old.temporal_primary_key().is_some_and(|key| key.part_of(was.id).is_some()) =>
+            {
                 return Err(Error::new(
                     SqlState::INVALID_TABLE_DEFINITION,
                     format!("column \"{name}\" is in a primary key"),

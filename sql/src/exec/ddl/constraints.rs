@@ -102,7 +102,7 @@ impl Editor<'_> {
         // In PostgreSQL 15 the name of a NOT NULL constraint need not be unique.
         if let Some(name) = name.filter(|_| !matches!(definition.rule, Rule::NotNull(_))) {
             // Primary keys may share their names, as they could before there were other indexes.
-            if let Rule::Unique(_) | Rule::Exclude(..) = definition.rule {
+            if let Rule::Unique(_) | Rule::Exclude(..) | Rule::TemporalKey { .. } = definition.rule {
                 self.is_free(&table.schema, name, false)?;
             }
             if self.merge_with_inherited_check(&table, name, definition)? {
@@ -124,7 +124,12 @@ impl Editor<'_> {
             }
             Rule::PrimaryKeyUsingIndex(index) => Box::pin(self.replace_index_by_key(table, index, name)).await,
             Rule::Exclude(index, operators) => {
-                Box::pin(self.add_exclusion(table, name, (index, operators), definition.timing)).await
+                let index = Box::pin(self.exclusion_index(&table, name, index, operators)).await?;
+                self.add_index(table, Index { timing: definition.timing, ..index }).await
+            }
+            Rule::TemporalKey { is_primary, index } => {
+                refuse_repeated_column(index)?;
+                Box::pin(self.add_temporal_key(id, definition, index, *is_primary)).await
             }
             Rule::Unique(unique) => {
                 refuse_repeated_column(unique)?;

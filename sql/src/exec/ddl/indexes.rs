@@ -112,6 +112,7 @@ impl Editor<'_> {
             replaces: None,
             method: definition.method.clone(),
             exclusion: Vec::new(),
+            temporal_role: None,
         };
         index.renew_storage(id, self.semantics);
         let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();

@@ -18,7 +18,7 @@ use quorate_levels::Feature;
 /// Keys come before what may refer to them.
 fn turn(constraint: &ConstraintDefinition) -> u8 {
     match constraint.rule {
-        Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) => 1,
+        Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) | Rule::TemporalKey { .. } => 1,
         Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Exclude(..) | Rule::Check(_) | Rule::NotNull(_) => 2,
         Rule::ForeignKey(_) => 3,
     }

@@ -92,7 +92,7 @@ fn require_check(constraint: &ConstraintDefinition) -> Result<(), Error> {
         Rule::Check(_) if constraint.timing == Timing::NotDeferrable => return Ok(()),
         Rule::Check(_) => return Err(Error::unsupported("a deferrable constraint on a domain", "")),
         Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) => "primary key",
-        Rule::Exclude(..) => "exclusion",
+        Rule::Exclude(..) | Rule::TemporalKey { .. } => "exclusion",
         Rule::Unique(_) | Rule::UniqueUsingIndex(_) => "unique",
         Rule::ForeignKey(_) => "foreign key",
     };

@@ -52,7 +52,7 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("TABLE IF NOT EXISTS name ^ OF", "CREATE TABLE … OF type", "List the columns."),
     ("$ ALTER INDEX name ^ ALTER", "ALTER INDEX … ALTER COLUMN", NO_HINT),
     ("$ ALTER TYPE name ^ SET (", "ALTER TYPE … SET", NO_HINT),
-    ("^ WITHOUT OVERLAPS", "WITHOUT OVERLAPS", "Use EXCLUDE USING gist (key WITH =, period WITH &&)."),
+    (", PERIOD ^ name", "PERIOD in a foreign key", "Check the periods in a trigger."),
     ("^ FORMAT JSON", "FORMAT JSON in this place", "Cast the value to json."),
     ("^ ALL IN TABLESPACE", "ALL IN TABLESPACE", NO_HINT),
     ("^ GRANTED BY", "GRANTED BY", "Omit it, or use SET ROLE first."),
@@ -128,7 +128,7 @@ fn match_pattern(pattern: &str, tokens: &[TokenWithSpan]) -> Option<usize> {
                     length = tokens.len().min(length + 2);
                 }
             }
-            ("_", _) | ("(", Token::LParen) | ("*", Token::Mul) => {}
+            ("_", _) | ("(", Token::LParen) | ("*", Token::Mul) | (",", Token::Comma) => {}
             _ if is_word(token, part) => {}
             _ => return None,
         }

@@ -127,6 +127,9 @@ impl Editor<'_> {
                 let columns = index.keys.iter().filter_map(IndexKey::column).map(name_of).collect();
                 Rule::PrimaryKey { columns, include: Vec::new() }
             }
+            Role::Exclusion if index.temporal_role.is_some() => {
+                Rule::TemporalKey { is_primary: index.declared_role() == Role::Primary, index: definition }
+            }
             Role::Exclusion => {
                 let operators = index.written_order().into_iter().map(|at| index.exclusion[at].symbol.clone());
                 Rule::Exclude(definition, operators.collect())

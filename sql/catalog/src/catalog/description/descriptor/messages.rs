@@ -247,6 +247,9 @@ pub(super) struct Index {
     /// Present for an exclusion constraint.
     #[prost(bytes = "vec", optional, tag = "21")]
     pub exclusion: Option<Vec<u8>>,
+    /// Present for a key WITHOUT OVERLAPS.
+    #[prost(bytes = "vec", optional, tag = "41")]
+    pub temporal_role: Option<Vec<u8>>,
 }
 
 /// A key part: the expression if there is one, else the column.

@@ -49,6 +49,7 @@ fn index(rng: &mut StdRng) -> Index {
         class: optional_text(rng),
     };
     Index {
+        temporal_role: None,
         id: rng.random(),
         storage_id: rng.random(),
         name: text(rng),
@@ -178,6 +179,7 @@ fn with_programs(mut table: Table, rng: &mut StdRng) -> Table {
     (table.row_security, table.forces_row_security, table.is_unlogged) = rng.random();
     table.options.extend(table.is_unlogged.then(|| "fillfactor=70".to_owned()));
     table.disabled_foreign_keys = vec![rng.random()];
+    table.indexes.iter_mut().for_each(|index| index.temporal_role = rng.random_bool(0.5).then_some(Role::Unique));
     table.checks.iter_mut().for_each(|check| check.is_unenforced = rng.random());
     table.foreign_keys.iter_mut().for_each(|key| key.is_unenforced = rng.random());
     table.references.iter_mut().for_each(|reference| reference.is_unenforced = rng.random());
