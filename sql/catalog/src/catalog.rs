@@ -73,7 +73,7 @@ pub use sequence::Sequence;
 pub use sequence::Steps;
 pub use staged_roles::StagedRoles;
 pub use successor::{NewPlacement, Successor};
-pub use trigger::Trigger;
+pub use trigger::{BuiltInTrigger, Trigger};
 pub use user_type::{CatalogType, TypeDefinition, TypeKind, no_type, text_in_new_version, user_type_of};
 pub use view::{Updatability, View, WritableEvents};
 

@@ -103,6 +103,7 @@ pub use registry::{
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use row_versions::{key_of_address, row_address, written_xmin, xmin_of_address};
 pub use system::{format_type, quote_literal};
+pub use text_search::vector_of_texts;
 pub use text_search_objects::{DEFAULT_PARSER, dictionaries, token_dictionaries};
 pub use user_types::{Validator, domain_check, domain_type_of, domain_violation, user_type_name};
 

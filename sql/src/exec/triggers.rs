@@ -11,6 +11,7 @@
 mod deferred;
 mod partitions;
 mod queue;
+mod text_search;
 pub(super) mod truncate;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ pub(super) use queue::TriggerQueue;
 
 use super::routines::trigger_call::{TriggerCall, call_trigger};
 use super::{Run, StatementContext, evaluate};
+use crate::catalog::BuiltInTrigger;
 use crate::catalog::{Table, Trigger};
 use crate::error::{Error, SqlState};
 use crate::logical::target::Target;
@@ -205,7 +207,9 @@ impl Triggers {
             if !self.fires(at, (time, event), [old, given], run, transaction).await? {
                 continue;
             }
-            let Some(returned) = call(firing(table, trigger, event, old, given), run, transaction).await? else {
+            let assigned = self.target.triggers.as_ref().map_or(&[][..], |bound| &bound.assigned);
+            let firing = firing(table, trigger, event, old, given);
+            let Some(returned) = call_assigning(firing, assigned, run, transaction).await? else {
                 return Ok(false);
             };
             if returned.len() != table.columns.len() {
@@ -293,10 +297,21 @@ async fn call<'a>(
     run: &'a Run,
     transaction: &'a mut dyn Transaction,
 ) -> Result<Option<Row>, Error> {
-    if call.trigger.is_built_in() {
-        return suppress_redundant_update(&call);
+    call_assigning(call, &[], run, transaction).await
+}
+
+/// Calls the function of a trigger. `assigned` has the positions of the columns that an UPDATE names.
+async fn call_assigning<'a>(
+    call: TriggerCall<'a>,
+    assigned: &[usize],
+    run: &'a Run,
+    transaction: &'a mut dyn Transaction,
+) -> Result<Option<Row>, Error> {
+    match call.trigger.built_in() {
+        Some(BuiltInTrigger::SuppressRedundantUpdates) => suppress_redundant_update(&call),
+        Some(_) => text_search::update_vector(&call, assigned).map(Some),
+        None => call_trigger(call, run, transaction).await,
     }
-    call_trigger(call, run, transaction).await
 }
 
 /// `suppress_redundant_updates_trigger()`

@@ -82,7 +82,7 @@ impl Catalog {
                 table.inheritance.parents.iter().for_each(|parent| add(Part::Whole, Address::whole(*parent), Normal));
                 for trigger in &table.triggers {
                     let own = Part::Trigger(trigger.id);
-                    if !trigger.is_built_in() {
+                    if trigger.built_in().is_none() {
                         add(own, Address::whole(trigger.function), Normal);
                     }
                     trigger.referenced.into_iter().for_each(|other| add(own, Address::whole(other), Automatic));

@@ -202,6 +202,9 @@ impl Description {
         let to_decode = if is_referenced_tree { Feature::PartitionedReferences.level() } else { to_decode };
         let is_unenforced = table.constraints().any(|it| !it.is_enforced());
         let to_decode = if is_unenforced { Feature::UnenforcedConstraints.level() } else { to_decode };
+        let mut built_in = table.triggers.iter().filter_map(|trigger| trigger.built_in());
+        let updates_vector = built_in.any(|function| function != super::BuiltInTrigger::SuppressRedundantUpdates);
+        let to_decode = if updates_vector { Feature::TextSearchTriggers.level() } else { to_decode };
         let of_indexes = table.stored_indexes().map(|index| index.semantics);
         let of_checks = table.checks.iter().map(|check| check.semantics);
         let all = of_indexes.chain(of_checks).chain(table.columns.iter().map(|column| column.semantics));

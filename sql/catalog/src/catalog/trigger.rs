@@ -30,13 +30,36 @@ pub struct Trigger {
     pub state: TriggerState,
 }
 
-impl Trigger {
-    /// The OID and the name of the only built-in trigger function.
-    pub const BUILT_IN_FUNCTION: (u32, &'static str) = (1291, "suppress_redundant_updates_trigger");
+/// A trigger function that is no object of the catalog. Its number is its OID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BuiltInTrigger {
+    /// Skips an update that changes nothing.
+    SuppressRedundantUpdates = 1291,
+    /// Computes a `tsvector` column with the configuration that an argument names.
+    UpdateVector = 3752,
+    /// The same with the configuration in a column.
+    UpdateVectorByColumn = 3753,
+}
 
-    /// Whether its function is the built-in one, which is no object of the catalog.
-    pub fn is_built_in(&self) -> bool {
-        self.function == Trigger::BUILT_IN_FUNCTION.0
+impl BuiltInTrigger {
+    /// All of them.
+    pub const ALL: [BuiltInTrigger; 3] =
+        [BuiltInTrigger::SuppressRedundantUpdates, BuiltInTrigger::UpdateVector, BuiltInTrigger::UpdateVectorByColumn];
+
+    /// The name of the function.
+    pub fn name(self) -> &'static str {
+        match self {
+            BuiltInTrigger::SuppressRedundantUpdates => "suppress_redundant_updates_trigger",
+            BuiltInTrigger::UpdateVector => "tsvector_update_trigger",
+            BuiltInTrigger::UpdateVectorByColumn => "tsvector_update_trigger_column",
+        }
+    }
+}
+
+impl Trigger {
+    /// Its function, if that is built in.
+    pub fn built_in(&self) -> Option<BuiltInTrigger> {
+        BuiltInTrigger::ALL.into_iter().find(|function| *function as u32 == self.function)
     }
 
     /// Whether it fires in a session whose `session_replication_role` is `replica`, or is not.

@@ -212,8 +212,7 @@ pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
 pub fn trigger_action(context: Context<'_>, trigger: &crate::catalog::Trigger) -> Result<String> {
     let function = match context.catalog().and_then(|catalog| catalog.routine(trigger.function)) {
         Some(function) => visible_name(context, function)?,
-        None if trigger.is_built_in() => crate::catalog::Trigger::BUILT_IN_FUNCTION.1.to_owned(),
-        None => return Err(Error::internal("a trigger has no function")),
+        None => trigger.built_in().ok_or_else(|| Error::internal("a trigger has no function"))?.name().to_owned(),
     };
     Ok(format!(
         "EXECUTE FUNCTION {function}({})",

@@ -12,6 +12,8 @@ mod rank;
 mod tokens;
 mod vectors;
 
+pub use documents::vector_of_texts;
+
 use std::any::Any;
 
 use self::dictionary::Dictionary;

@@ -3,7 +3,7 @@
 use super::Editor;
 use super::names::admit_constraint;
 use super::routines::written_name;
-use crate::catalog::{Catalog, Part, Table, Trigger, denied};
+use crate::catalog::{BuiltInTrigger, Catalog, Part, Table, Trigger, denied};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
     Change, CreateTrigger, RelationKind, RoutineKind, RoutineName, TriggerAction, TriggerEvent, TriggerSelection,
@@ -176,10 +176,20 @@ impl Editor<'_> {
 
     /// The id of the function that a new trigger names.
     fn trigger_function(&self, name: &TableName) -> Result<u32, Error> {
-        let (id, built_in) = Trigger::BUILT_IN_FUNCTION;
-        if name.name == built_in && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog") {
-            return Ok(id);
+        let built_in = BuiltInTrigger::ALL.into_iter().find(|function| function.name() == name.name);
+        let built_in = built_in.filter(|_| name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog"));
+        match (built_in, self.defined_trigger_function(name)) {
+            (Some(function @ BuiltInTrigger::SuppressRedundantUpdates), _) => Ok(function as u32),
+            // A database may have defined a function of such a name while it was not built in.
+            (Some(function), Err(_)) => {
+                self.require_level(quorate_levels::Feature::TextSearchTriggers.level(), function.name())?;
+                Ok(function as u32)
+            }
+            (_, defined) => defined,
         }
+    }
+
+    fn defined_trigger_function(&self, name: &TableName) -> Result<u32, Error> {
         let function = self.find_routine(&RoutineName {
             name: name.clone(),
             kind: Some(RoutineKind::Function),

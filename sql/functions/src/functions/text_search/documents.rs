@@ -10,7 +10,7 @@ use super::{Context, downcast, text, with_dictionary};
 use crate::cancel::check_interrupt;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Json, Jsonb, Kind, Quoted};
-use crate::extended::text_search::{Position, TsVector};
+use crate::extended::text_search::{Config, Position, TsVector};
 use crate::value::Value;
 
 /// The most positions that a lexeme of a parsed document keeps.
@@ -28,6 +28,14 @@ struct VectorBuilder {
 
 impl VectorBuilder {
     fn add(&mut self, dictionary: &Dictionary, text: &str) -> Result<(), Error> {
+        let has_lexemes = self.append(dictionary, text)?;
+        // The gap keeps a phrase from matching across two texts.
+        self.position += usize::from(has_lexemes);
+        Ok(())
+    }
+
+    /// Continues the last text. Returns whether this one has lexemes.
+    fn append(&mut self, dictionary: &Dictionary, text: &str) -> Result<bool, Error> {
         let mut has_lexemes = false;
         self.position = dictionary.for_each_word(text, self.position, |word| {
             let Some(lexeme) = word.lexeme else { return Ok(()) };
@@ -39,9 +47,7 @@ impl VectorBuilder {
                 false => Ok(()),
             }
         })?;
-        // The gap keeps a phrase from matching across two texts.
-        self.position += usize::from(has_lexemes);
-        Ok(())
+        Ok(has_lexemes)
     }
 }
 
@@ -49,6 +55,18 @@ impl VectorBuilder {
 fn vector_of(dictionary: &Dictionary, text: &str) -> Result<TsVector, Error> {
     let mut builder = VectorBuilder::default();
     builder.add(dictionary, text)?;
+    TsVector::new(builder.lexemes)
+}
+
+/// The vector of a document that consists of these texts.
+///
+/// # Errors
+/// 54000.
+pub fn vector_of_texts<'t>(config: Config, texts: impl Iterator<Item = &'t str>) -> Result<TsVector, Error> {
+    let (dictionary, mut builder) = (Dictionary::of(config)?, VectorBuilder::default());
+    for text in texts {
+        builder.append(dictionary, text)?;
+    }
     TsVector::new(builder.lexemes)
 }
 
