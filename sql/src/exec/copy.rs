@@ -51,7 +51,10 @@ impl CopyInState {
                 default.eval(&run.scope(), &[])
             }
         };
-        let is_per_row = |column: &usize| plan.defaults[*column].is_volatile() || plan.defaults[*column].must_await();
+        let is_per_row = |column: &usize| {
+            (plan.defaults[*column].is_volatile() || plan.defaults[*column].must_await())
+                && !plan.columns.contains(column)
+        };
         // A savepoint cannot recover from a duplicate key that only the commit finds.
         let check = if run.context.nesting.below_savepoint { KeyCheck::Statement } else { KeyCheck::Storage };
         let partitions = PartitionWriter::of(&plan.target, &[TriggerEvent::Insert], check, run);
@@ -124,6 +127,7 @@ impl CopyInState {
             Box::pin(partitions.finish(&mut end, run, transaction)).await?;
         }
         end.finish(run, transaction).await?;
+        self.input.report_skipped(plan, &run.context);
         Ok(self.rows)
     }
 
@@ -145,7 +149,7 @@ impl CopyInState {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        for column in &self.per_row {
+        for column in self.per_row.iter().chain(&self.input.defaulted) {
             let default = &plan.defaults[*column..=*column];
             row[*column] = Box::pin(evaluate::values(default, &[], run, transaction)).await?.swap_remove(0);
         }

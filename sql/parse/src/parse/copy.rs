@@ -9,7 +9,7 @@ use super::strings::text_of;
 use super::{Reader, Stop};
 use crate::error::{Error, SqlState};
 use crate::format::Charset;
-use crate::format::copy::CopyOptions;
+use crate::format::copy::{CopyOptions, CopyVerbosity};
 
 /// What COPY reads from or writes to.
 #[derive(Clone, Debug)]
@@ -122,6 +122,24 @@ impl Reader<'_> {
                 let invalid = |_| Error::syntax("header requires a Boolean value or \"match\"");
                 written.others.header = written.others.match_header || self.boolean().map_err(invalid)?;
             }
+            "default" => written.others.default = Some(self.text()?),
+            "on_error" => {
+                written.others.skips_invalid_rows = self.option_choice(&name, &[("stop", false), ("ignore", true)])?
+            }
+            "log_verbosity" => {
+                use CopyVerbosity::{Default, Silent, Verbose};
+                written.others.verbosity =
+                    self.option_choice(&name, &[("silent", Silent), ("default", Default), ("verbose", Verbose)])?;
+            }
+            "reject_limit" => {
+                let limit = self.parser.parse_literal_uint()?;
+                if limit == 0 {
+                    let error =
+                        Error::new(SqlState::INVALID_PARAMETER_VALUE, "REJECT_LIMIT (0) must be greater than zero");
+                    return Err(error.into());
+                }
+                written.others.reject_limit = Some(limit);
+            }
             "quote" => written.quote = Some(self.text()?),
             "escape" => written.escape = Some(self.text()?),
             "encoding" => written.others.encoding = Some(self.encoding(position)?),
@@ -136,6 +154,13 @@ impl Reader<'_> {
             _ => return Err(located(Error::syntax(format!("option \"{name}\" not recognized")), position)),
         }
         Ok(())
+    }
+
+    fn option_choice<T: std::marker::Copy>(&mut self, option: &str, choices: &[(&str, T)]) -> Result<T, Stop> {
+        let text = self.text()?;
+        let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(&text)).map(|(_, choice)| *choice);
+        let message = || format!("COPY {} \"{text}\" not recognized", option.to_uppercase());
+        found.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, message()).into())
     }
 
     /// `(a, 'b')`: a column may also be written as a string.
@@ -210,10 +235,23 @@ impl Written {
         if others.match_header && !from {
             return unsupported("cannot use \"match\" with HEADER in COPY TO");
         }
-        for (value, option) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+        for (value, option) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL"), (&others.default, "DEFAULT")] {
             if binary && value.is_some() {
                 return Err(Error::syntax(format!("cannot specify {option} in BINARY mode")));
             }
+        }
+        if binary && others.skips_invalid_rows {
+            return Err(Error::syntax("only ON_ERROR STOP is allowed in BINARY mode"));
+        }
+        if !from && others.default.is_some() {
+            return unsupported("COPY DEFAULT cannot be used with COPY TO");
+        }
+        let invalid = |message: &str| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        if !from && others.skips_invalid_rows {
+            return invalid("COPY ON_ERROR cannot be used with COPY TO");
+        }
+        if others.reject_limit.is_some() && !others.skips_invalid_rows {
+            return invalid("COPY REJECT_LIMIT requires ON_ERROR to be set to IGNORE");
         }
         if binary && others.header {
             return unsupported("cannot specify HEADER in BINARY mode");

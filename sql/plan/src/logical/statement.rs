@@ -208,7 +208,7 @@ pub struct CopyInPlan {
     pub target: Arc<Target>,
     /// The columns that a line has, as positions in the table.
     pub columns: Vec<usize>,
-    /// Values of all columns that a line does not have; NULL for the others.
+    /// Values of all columns that a line does not have. The others have NULL, unless the option DEFAULT is given.
     pub defaults: Vec<Expr>,
     /// The format of the lines.
     pub options: CopyOptions,

@@ -1,11 +1,14 @@
 //! Decodes the data of COPY FROM, in any format and encoding, into the columns of rows.
 
+use crate::answer::Notice;
+use crate::cancel::check_interrupt;
 use crate::cast::{CastContext, cast};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
-use crate::format::copy::{CopyReader, Record};
+use crate::format::copy::{CopyReader, CopyVerbosity, Record};
 use crate::format::copy_binary::BinaryReader;
 use crate::format::{Charset, FormatSettings, decode_binary, decode_text};
+use crate::logical::expression::Expr;
 use crate::logical::statement::CopyInPlan;
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -25,6 +28,10 @@ pub(super) struct CopyInput {
     header_due: bool,
     /// FORCE_NOT_NULL and FORCE_NULL for each field.
     forced: Vec<(bool, bool)>,
+    /// The positions of the columns for which the last row has the DEFAULT marker.
+    pub defaulted: Vec<usize>,
+    /// The number of rows that ON_ERROR has skipped.
+    skipped: u64,
 }
 
 /// An error, and the part of its context that follows the line number.
@@ -42,6 +49,8 @@ impl CopyInput {
             },
             charset: options.charset(settings),
             untranslatable: None,
+            defaulted: Vec::new(),
+            skipped: 0,
             header_due: options.match_header,
             forced: names
                 .map(|name| (options.force_not_null.contains(name), options.force_null.contains(name)))
@@ -82,7 +91,19 @@ impl CopyInput {
                             break Err((error, String::new()));
                         }
                     }
-                    Ok(Some(record)) => break text_row(&record, plan, defaults, &self.forced, session).map(Some),
+                    Ok(Some(record)) => {
+                        self.defaulted.clear();
+                        self.defaulted.extend(record.defaults().iter().filter_map(|field| plan.columns.get(*field)));
+                        match text_row(&record, plan, defaults, &self.forced, session) {
+                            Err((error, field)) if plan.options.skips_invalid_rows && is_invalid_value(&error) => {
+                                self.skipped += 1;
+                                if let Err(error) = skip_row(plan, self.skipped, reader.line(), &field, session) {
+                                    break Err((error, field));
+                                }
+                            }
+                            row => break row.map(Some),
+                        }
+                    }
                     Ok(None) => match self.untranslatable.take().filter(|_| !reader.is_finished()) {
                         Some(error) => return Err(error.with_context(context(plan, reader.line() + 1))),
                         None => break Ok(None),
@@ -91,6 +112,14 @@ impl CopyInput {
             },
         };
         row.map_err(|(error, field)| error.with_context(self.context(plan) + &field))
+    }
+
+    /// Tells the client how many rows were skipped, if any.
+    pub(super) fn report_skipped(&self, plan: &CopyInPlan, session: &StatementContext) {
+        if self.skipped > 0 && plan.options.verbosity != CopyVerbosity::Silent {
+            let rows = if self.skipped == 1 { "row was" } else { "rows were" };
+            notify(session, format!("{} {rows} skipped due to data type incompatibility", self.skipped));
+        }
     }
 
     /// `COPY t, line 3`
@@ -105,6 +134,32 @@ impl CopyInput {
 fn context(plan: &CopyInPlan, line: u64) -> String {
     let table = &plan.target.table.name;
     if line == 0 { format!("COPY {table}") } else { format!("COPY {table}, line {line}") }
+}
+
+fn notify(session: &StatementContext, message: String) {
+    if session.settings.shows_notice("NOTICE") {
+        session
+            .remembered
+            .routines
+            .add_notice(Notice { severity: "NOTICE", code: "00000", message: message.into(), hint: None }.into());
+    }
+}
+
+/// Whether an error is about a value, and not about the format of its line.
+fn is_invalid_value(error: &Error) -> bool {
+    error.code.class() == "22" && error.code != SqlState::BAD_COPY_FILE_FORMAT
+}
+
+/// Reports the last of the `skipped` rows. `field` is as in a [`Failure`]. Errors: 22P02 beyond REJECT_LIMIT.
+fn skip_row(plan: &CopyInPlan, skipped: u64, line: u64, field: &str, session: &StatementContext) -> Result<(), Error> {
+    check_interrupt()?;
+    quorate_budget::check()?;
+    if plan.options.verbosity == CopyVerbosity::Verbose {
+        notify(session, format!("skipping row due to data type incompatibility at line {line}{field}"));
+    }
+    let Some(limit) = plan.options.reject_limit.filter(|limit| skipped > *limit) else { return Ok(()) };
+    let message = format!("skipped more than REJECT_LIMIT ({limit}) rows due to data type incompatibility");
+    Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message))
 }
 
 fn bad_format(message: impl Into<String>) -> Error {
@@ -151,6 +206,13 @@ fn text_row(
     }
     let mut row = defaults.to_vec();
     for (field, (position, (force_not_null, force_null))) in plan.columns.iter().zip(forced).enumerate() {
+        if record.defaults().contains(&field) {
+            if columns[*position].default.is_none() && matches!(plan.defaults[*position], Expr::Constant(Value::Null)) {
+                let detail = format!("Column \"{}\" has no default value.", columns[*position].name);
+                return Err((bad_format("unexpected default marker in COPY data").with_detail(detail), String::new()));
+            }
+            continue;
+        }
         let text = match record.get(field) {
             None if *force_not_null => Some(null),
             Some(text) if *force_null && text == null => None,

@@ -140,6 +140,11 @@ impl RoutineState {
         number
     }
 
+    /// Queues a notice for the client.
+    pub(crate) fn add_notice(&self, notice: NoticeMessage) {
+        self.state().notices.push(notice);
+    }
+
     /// The notices since the last call.
     pub(crate) fn take_notices(&self) -> Vec<NoticeMessage> {
         self.state_if_used().map(|mut state| std::mem::take(&mut state.notices)).unwrap_or_default()

@@ -521,7 +521,7 @@ impl Binder<'_> {
         let columns = copied_columns(&table, columns)?;
         self.need_columns(&table, Privileges::INSERT, &columns);
         self.refuse_copy_with_policies(&table)?;
-        let defaults = self.defaults(&table, &columns)?;
+        let defaults = self.defaults(&table, if options.default.is_some() { &[] } else { &columns })?;
         Ok(CopyInPlan { target: self.routed_target(table)?, columns, defaults, options: options.clone(), filter: None })
     }
 }

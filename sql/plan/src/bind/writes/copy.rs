@@ -21,6 +21,11 @@ pub(crate) fn bind_copy(binder: &mut Binder<'_>, copy: &Copy) -> Result<BoundSta
             let table = &plan.target.table;
             let copied: Vec<_> = plan.columns.iter().map(|column| &*table.columns[*column].name).collect();
             check_forced_columns(options, Some(table), &copied)?;
+            // Domains are checked when the row is written, which is too late to skip it.
+            if options.skips_invalid_rows && plan.target.domain_checks.iter().any(|(at, _)| plan.columns.contains(at)) {
+                let feature = "ON_ERROR ignore for a column of a domain with constraints";
+                return Err(Error::unsupported(feature, "Copy into a table with the base type first."));
+            }
             plan.filter = copy.filter.as_ref().map(|filter| bind_filter(binder, table, filter)).transpose()?;
             return Ok(BoundStatement::CopyIn(Box::new(plan)));
         }

@@ -46,6 +46,26 @@ pub struct CopyOptions {
     pub force_not_null: Vec<String>,
     /// CSV input: the columns in which the quoted NULL string is NULL too.
     pub force_null: Vec<String>,
+    /// Input: the text of a field that stands for the column's default.
+    pub default: Option<String>,
+    /// Input: ON_ERROR ignore, which skips the rows with a value that does not fit its type.
+    pub skips_invalid_rows: bool,
+    /// The most rows that may be skipped.
+    pub reject_limit: Option<u64>,
+    /// How skipped rows are reported.
+    pub verbosity: CopyVerbosity,
+}
+
+/// LOG_VERBOSITY.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CopyVerbosity {
+    /// No notice.
+    Silent,
+    /// One notice with the number of skipped rows.
+    #[default]
+    Default,
+    /// Also a notice for each skipped row.
+    Verbose,
 }
 
 impl CopyOptions {
@@ -62,6 +82,10 @@ impl CopyOptions {
     /// The encoding of the stream. As in PostgreSQL, text inside binary values is always in the client's encoding.
     pub fn charset(&self, settings: &FormatSettings) -> Charset {
         self.encoding.filter(|_| !self.binary).unwrap_or(settings.client_encoding)
+    }
+
+    fn is_default(&self, field: &[u8]) -> bool {
+        self.default.as_ref().is_some_and(|marker| marker.as_bytes() == field)
     }
 
     /// Checks that the options go together.
@@ -93,6 +117,16 @@ impl CopyOptions {
         if self.csv && self.null.as_bytes().contains(&self.quote) {
             return unsupported("CSV quote character must not appear in the NULL specification");
         }
+        let Some(default) = &self.default else { return Ok(()) };
+        if default.contains(['\n', '\r']) {
+            return bad("COPY default representation cannot use newline or carriage return");
+        }
+        if default.bytes().any(|byte| byte == self.delimiter || (self.csv && byte == self.quote)) {
+            return unsupported("COPY delimiter and quote must not appear in the DEFAULT specification");
+        }
+        if *default == self.null {
+            return unsupported("NULL specification and DEFAULT specification cannot be the same");
+        }
         Ok(())
     }
 }
@@ -122,6 +156,8 @@ pub struct CopyReader {
     line: u64,
     text: String,
     fields: Vec<Option<Range<usize>>>,
+    /// The fields that are the DEFAULT marker.
+    defaults: Vec<usize>,
 }
 
 /// The fields of one record.
@@ -129,6 +165,7 @@ pub struct CopyReader {
 pub struct Record<'a> {
     text: &'a str,
     fields: &'a [Option<Range<usize>>],
+    defaults: &'a [usize],
 }
 
 impl<'a> Record<'a> {
@@ -145,6 +182,11 @@ impl<'a> Record<'a> {
     /// Whether it is a single field without text.
     pub fn is_blank(&self) -> bool {
         self.fields.len() == 1 && self.text.is_empty()
+    }
+
+    /// The fields that ask for their columns' defaults.
+    pub fn defaults(&self) -> &'a [usize] {
+        self.defaults
     }
 
     /// A field's text; `None` for NULL.
@@ -169,6 +211,7 @@ impl CopyReader {
             line: 0,
             text: String::new(),
             fields: Vec::new(),
+            defaults: Vec::new(),
         }
     }
 
@@ -209,7 +252,7 @@ impl CopyReader {
             let Some(end) = self.find_end()? else { return Ok(None) };
             let Some(next) = self.skip_line_end(end, false)? else { return Ok(None) };
             if self.take_line(self.start..end, next)? {
-                return Ok(Some(Record { text: &self.text, fields: &self.fields }));
+                return Ok(Some(Record { text: &self.text, fields: &self.fields, defaults: &self.defaults }));
             }
             if self.finished {
                 return Ok(None);
@@ -235,7 +278,7 @@ impl CopyReader {
             self.skip_line_end(end, true)?;
         }
         let whole = self.take_line(self.start..end.unwrap_or(length), length)?;
-        Ok(whole.then_some(Record { text: &self.text, fields: &self.fields }))
+        Ok(whole.then_some(Record { text: &self.text, fields: &self.fields, defaults: &self.defaults }))
     }
 
     /// Checks the line end at `at` and returns where the next line starts; `None` if that depends on input to come.
@@ -321,10 +364,11 @@ impl CopyReader {
         let mut bytes = std::mem::take(&mut self.text).into_bytes();
         bytes.clear();
         self.fields.clear();
+        self.defaults.clear();
         if self.options.csv {
-            split_csv(line, &self.options, &mut bytes, &mut self.fields)?;
+            split_csv(line, &self.options, &mut bytes, &mut self.fields, &mut self.defaults)?;
         } else {
-            split_text(line, &self.options, &mut bytes, &mut self.fields)?;
+            split_text(line, &self.options, &mut bytes, &mut self.fields, &mut self.defaults)?;
         }
         let invalid = |byte: u8| {
             Error::new(
@@ -366,6 +410,7 @@ fn split_text(
     options: &CopyOptions,
     out: &mut Vec<u8>,
     fields: &mut Vec<Option<Range<usize>>>,
+    defaults: &mut Vec<usize>,
 ) -> Result<(), Error> {
     let mut rest = line;
     loop {
@@ -385,6 +430,7 @@ fn split_text(
         let end = end.min(rest.len());
         let raw = &rest[..end];
         let start = out.len();
+        defaults.extend(options.is_default(raw).then_some(fields.len()));
         if raw == options.null.as_bytes() {
             fields.push(None);
         } else {
@@ -451,6 +497,7 @@ fn split_csv(
     options: &CopyOptions,
     out: &mut Vec<u8>,
     fields: &mut Vec<Option<Range<usize>>>,
+    defaults: &mut Vec<usize>,
 ) -> Result<(), Error> {
     let mut at = 0;
     loop {
@@ -483,6 +530,7 @@ fn split_csv(
         if in_quotes {
             return Err(bad_format("unterminated CSV quoted field"));
         }
+        defaults.extend((!quoted && options.is_default(&out[start..])).then_some(fields.len()));
         let null = !quoted && out[start..] == *options.null.as_bytes();
         fields.push((!null).then_some(start..out.len()));
         if at == line.len() {
@@ -563,182 +611,4 @@ fn write_csv_field(text: &str, is_forced: bool, options: &CopyOptions, out: &mut
 }
 
 #[cfg(test)]
-mod tests {
-    use rand::rngs::StdRng;
-    use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
-
-    use super::*;
-
-    /// All records of a stream that comes in pieces of `size` bytes.
-    fn read(options: &CopyOptions, data: &[u8], size: usize) -> Result<Vec<Vec<Option<String>>>, Error> {
-        let mut reader = CopyReader::new(options.clone());
-        let mut records = Vec::new();
-        let collect =
-            |record: Record<'_>| (0..record.len()).map(|i| record.get(i).map(str::to_owned)).collect::<Vec<_>>();
-        for piece in data.chunks(size) {
-            reader.push(piece);
-            while let Some(record) = reader.next_record()? {
-                records.push(collect(record));
-            }
-        }
-        if let Some(record) = reader.finish()? {
-            records.push(collect(record));
-        }
-        Ok(records)
-    }
-
-    fn both(options: &CopyOptions, data: &str) -> Vec<Vec<Option<String>>> {
-        let whole = read(options, data.as_bytes(), 1 << 20).expect("reads");
-        for size in 1..8 {
-            assert_eq!(read(options, data.as_bytes(), size).expect("reads"), whole, "in pieces of {size}");
-        }
-        whole
-    }
-
-    fn row(fields: &[Option<&str>]) -> Vec<Option<String>> {
-        fields.iter().map(|field| field.map(str::to_owned)).collect()
-    }
-
-    #[test]
-    fn text_escapes_are_undone() {
-        let data = "1\ta\\tb\\\\\\n\t\\N\n\t\\101\\x41\\q\\\n!\t\\\\N\n\\.\nrest\n";
-        let expected = vec![row(&[Some("1"), Some("a\tb\\\n"), None]), row(&[Some(""), Some("AAq\n!"), Some("\\N")])];
-        assert_eq!(both(&CopyOptions::text(), data), expected);
-        assert_eq!(both(&CopyOptions::text(), "x"), vec![row(&[Some("x")])], "the last line feed may be missing");
-        assert_eq!(both(&CopyOptions::text(), "\n"), vec![row(&[Some("")])]);
-    }
-
-    #[test]
-    fn csv_quotes_span_lines() {
-        let data = "a,\"b,\"\"c\"\"\nd\",,\"\"\n1,2,3,4\n";
-        let expected = vec![
-            row(&[Some("a"), Some("b,\"c\"\nd"), None, Some("")]),
-            row(&[Some("1"), Some("2"), Some("3"), Some("4")]),
-        ];
-        assert_eq!(both(&CopyOptions::csv(), data), expected);
-        let error = read(&CopyOptions::csv(), b"a,\"b", 9).map_err(|e| e.message.clone());
-        assert_eq!(error, Err("unterminated CSV quoted field".to_owned()));
-        let backslash = CopyOptions { escape: b'\\', header: true, ..CopyOptions::csv() };
-        assert_eq!(both(&backslash, "h1,h2\n\"a\\\"b\\\\\n\",x\n"), vec![row(&[Some("a\"b\\\n"), Some("x")])]);
-    }
-
-    /// The results are those of PostgreSQL 15, except that it also refuses a mixture of LF and CRLF.
-    #[test]
-    fn the_first_line_decides_how_lines_end() {
-        let column = |values: &[&str]| values.iter().map(|value| row(&[Some(value)])).collect::<Vec<_>>();
-        for options in [CopyOptions::text(), CopyOptions::csv()] {
-            for data in [
-                "1\r2\r",
-                "1\r2",
-                "1\r\n2\r\n",
-                "1\n2\r\n",
-                "1\r\n2\n",
-                "1\r\n2",
-                "1\r2\r\\.\r3\r",
-                "1\r\n2\r\n\\.\r\n3",
-            ] {
-                assert_eq!(both(&options, data), column(&["1", "2"]), "{data:?}");
-            }
-            assert_eq!(both(&options, "1\r"), column(&["1"]));
-            assert_eq!(both(&CopyOptions { header: true, ..options.clone() }, "a\r1\r2\r"), column(&["1", "2"]));
-            for (data, found) in [
-                ("1\n2\r", "carriage return"),
-                ("1\r\n2\r3\r\n", "carriage return"),
-                ("1\r\n2\r", "carriage return"),
-                ("1\r2\r\n", "newline"),
-            ] {
-                let message = format!("{} {found} found in data", if options.csv { "unquoted" } else { "literal" });
-                for size in 1..=data.len() {
-                    let error = read(&options, data.as_bytes(), size).expect_err(data);
-                    assert_eq!((error.code, &error.message), (SqlState::BAD_COPY_FILE_FORMAT, &message), "{data:?}");
-                }
-            }
-        }
-        assert_eq!(both(&CopyOptions::text(), "a\\\r\nb\n"), column(&["a\r", "b"]));
-        assert_eq!(both(&CopyOptions::text(), "a\\\rb\r"), column(&["a\rb"]));
-        assert_eq!(both(&CopyOptions::csv(), "\"a\rb\"\r\"c\r\nd\"\r"), column(&["a\rb", "c\r\nd"]));
-    }
-
-    #[test]
-    fn any_line_end_reads_back_in_any_pieces_and_a_mixture_is_refused() {
-        const LINE_ENDS: [&str; 3] = ["\n", "\r\n", "\r"];
-        let layouts = [CopyOptions::text(), CopyOptions::csv(), CopyOptions { escape: b'\\', ..CopyOptions::csv() }];
-        for seed in 0..2000 {
-            let mut rng = StdRng::seed_from_u64(seed);
-            let options = layouts.choose(&mut rng).expect("not empty");
-            let field = |rng: &mut StdRng| {
-                let characters = ['a', 'ä', '\r', '\n', '\\', '.', '"', ',', '\t'];
-                let length = rng.random_range(0..5);
-                rng.random_bool(0.8).then(|| (0..length).filter_map(|_| characters.choose(rng)).collect::<String>())
-            };
-            let count = rng.random_range(2..6);
-            let records: Vec<_> = (0..count).map(|_| vec![field(&mut rng), field(&mut rng)]).collect();
-            let stream = |line_end_of: &dyn Fn(usize) -> usize| {
-                let mut out = BytesMut::new();
-                for (line, record) in records.iter().enumerate() {
-                    write_record(record.iter().map(Option::as_deref), &[], options, &mut out);
-                    out.truncate(out.len() - 1);
-                    out.put_slice(LINE_ENDS[line_end_of(line) % 3].as_bytes());
-                }
-                out
-            };
-            let (style, size) = (rng.random_range(0..3), rng.random_range(1..12));
-            let uniform = stream(&|_| style);
-            let unterminated = &uniform[..uniform.len() - LINE_ENDS[style].len()];
-            for data in [&uniform[..], unterminated] {
-                assert_eq!(read(options, data, size).as_ref(), Ok(&records), "seed {seed}");
-            }
-            let odd_line = rng.random_range(0..count);
-            let odd_style = if style == 2 { rng.random_range(0..2) } else { 2 };
-            let mixed = stream(&|line| if line == odd_line { odd_style } else { style });
-            let code = read(options, &mixed, size).map_err(|error| error.code);
-            assert_eq!(code, Err(SqlState::BAD_COPY_FILE_FORMAT), "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn what_is_written_reads_back() {
-        let records = [
-            vec![Some("plain"), None, Some("")],
-            vec![Some("tab\there"), Some("line\nfeed\r"), Some("back\\slash")],
-            vec![Some("\\N"), Some("a,b\"c"), Some("ünïcode")],
-            vec![Some("\\."), Some(""), None],
-        ];
-        for options in [
-            CopyOptions::text(),
-            CopyOptions::csv(),
-            CopyOptions { delimiter: b'|', null: "nil".to_owned(), ..CopyOptions::text() },
-        ] {
-            let mut out = BytesMut::new();
-            for record in &records {
-                write_record(record.iter().copied(), &[], &options, &mut out);
-            }
-            let text = String::from_utf8(out.to_vec()).expect("UTF-8");
-            assert_eq!(both(&options, &text), records.iter().map(|r| row(r)).collect::<Vec<_>>());
-        }
-        let mut out = BytesMut::new();
-        write_record([Some("\\.")], &[], &CopyOptions::csv(), &mut out);
-        assert_eq!(&out[..], b"\"\\.\"\n");
-    }
-
-    #[test]
-    fn bytes_that_are_no_text_are_refused() {
-        for data in [&b"a\xff\n"[..], b"a\\000\n", b"\\xc3\t\\xa4\n"] {
-            assert_eq!(
-                read(&CopyOptions::text(), data, 100).map_err(|e| e.code),
-                Err(SqlState::CHARACTER_NOT_IN_REPERTOIRE)
-            );
-        }
-    }
-
-    #[test]
-    fn options_that_contradict_are_refused() {
-        assert!(CopyOptions::text().check().is_ok());
-        assert!(CopyOptions::csv().check().is_ok());
-        assert!(CopyOptions { delimiter: b'\n', ..CopyOptions::text() }.check().is_err());
-        assert!(CopyOptions { delimiter: b'a', ..CopyOptions::text() }.check().is_err());
-        assert!(CopyOptions { quote: b',', ..CopyOptions::csv() }.check().is_err());
-        assert!(CopyOptions { null: "a\tb".to_owned(), ..CopyOptions::text() }.check().is_err());
-    }
-}
+mod tests;
