@@ -19,10 +19,10 @@ pub(super) fn check(table: &Table, row: &[Value], bytes: usize, level: u32) -> R
     if bytes > ROW_BYTES_MAX {
         return Err(too_large(table, bytes, ROW_BYTES_MAX).with_hint("Spread large values over several rows."));
     }
-    if level >= Feature::LargeRows.level() {
+    if level >= Feature::JsonPathConversions.level() {
         return Ok(());
     }
-    if bytes > EARLIER_ROW_BYTES_MAX {
+    if bytes > EARLIER_ROW_BYTES_MAX && level < Feature::LargeRows.level() {
         return Err(too_large(table, bytes, EARLIER_ROW_BYTES_MAX).with_hint(FINALIZE));
     }
     table.columns.iter().zip(row).try_for_each(|(column, value)| check_value(column, value, level))

@@ -172,7 +172,7 @@ impl Value {
     pub fn feature_level(&self) -> u32 {
         match self {
             Value::Numeric(number) => number.feature_level(),
-            Value::Datum(datum) => datum.ty().feature_level(),
+            Value::Datum(datum) => datum.feature_level(),
             Value::Record(_) => 3,
             Value::Array(array) if !array.is_plain() => 3,
             Value::Array(array) => {

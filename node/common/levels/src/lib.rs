@@ -113,6 +113,8 @@ features! {
     RowVersions = 4,
     /// The default collation of a database, and keys that are stored in the order of a collation.
     Collations = 4,
+    /// The `jsonpath` methods that convert an item, such as `.integer()`.
+    JsonPathConversions = 4,
     /// Triggers that call `tsvector_update_trigger` or `tsvector_update_trigger_column`.
     TextSearchTriggers = 4,
     /// Primary keys and unique constraints WITHOUT OVERLAPS.

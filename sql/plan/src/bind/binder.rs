@@ -477,6 +477,9 @@ impl<'a> Binder<'a> {
                     if let (Some(readings), Some(at), Some(_)) = (&mut self.readings, at, user_type_of(&read)) {
                         readings.push((at, read.clone()));
                     }
+                    if *target == crate::types::Extended::JsonPath.ty() {
+                        self.require_level_to_store(read.feature_level(), "this JSON path")?;
+                    }
                     if let Some(name) = self.qualified_literal(&value, &read, target)
                         && let (Some(readings), Some(at)) = (&mut self.readings, at)
                     {

@@ -18,6 +18,11 @@ pub trait Datum: DynOrd + Debug + Send + Sync {
     /// The value's type, without a modifier.
     fn ty(&self) -> Type;
 
+    /// The first feature level whose binaries can read the value.
+    fn feature_level(&self) -> u32 {
+        self.ty().feature_level()
+    }
+
     /// The heap memory that the value holds, in bytes.
     fn memory(&self) -> usize {
         size_of_val(self)

@@ -226,6 +226,10 @@ impl<'a> Evaluator<'a> {
                 _ => Ok(()),
             },
             (Step::Method(method), _) => self.method(*method, item, scope, next),
+            (Step::Decimal(precision, scale), _) => {
+                let ty = crate::types::Type::from_name("numeric", &[(*precision).into(), scale.unwrap_or(0).into()])?;
+                emit_number(&self.number_as(Method::Decimal, item, &ty)?, next)
+            }
             (Step::DateTime(_), _) => Err(Stop::Fatal(Error::unsupported(
                 "the jsonpath method .datetime()",
                 "Extract the string, and cast it to a date or time type.",

@@ -1,10 +1,11 @@
 //! The item methods of a path.
 
 use super::evaluate::{ARRAY_NOT_FOUND, Evaluator, Flow, OBJECT_NOT_FOUND, Scope, Sink, Stop, emit_number};
+use crate::cast::{CastContext, cast};
 use crate::error::SqlState;
 use crate::extended::json::path::Method;
 use crate::extended::json::{Builder, Kind, Node};
-use crate::format::parse_value;
+use crate::format::{parse_value, to_text};
 use crate::types::Type;
 use crate::value::{Numeric, Value};
 
@@ -15,6 +16,14 @@ const IDS_PER_DOCUMENT: u64 = 10_000_000_000;
 
 fn misapplied(method: Method, wanted: &str) -> String {
     format!("jsonpath item method .{}() can only be applied to {wanted}", method.symbol())
+}
+
+fn invalid_argument(method: Method, text: &str, ty: &Type) -> Stop {
+    let (method, ty) = (method.symbol(), ty.plain_name());
+    Stop::data(
+        NON_NUMERIC_ITEM,
+        format!("argument \"{text}\" of jsonpath item method .{method}() is invalid for type {ty}"),
+    )
 }
 
 impl Evaluator<'_> {
@@ -34,6 +43,53 @@ impl Evaluator<'_> {
             }
             Method::Double => emit_number(&self.double(item)?, next),
             Method::KeyValue => self.key_values(item, next),
+            Method::Integer => emit_number(&self.number_as(method, item, &Type::Int32)?, next),
+            Method::Bigint => emit_number(&self.number_as(method, item, &Type::Int64)?, next),
+            Method::Number | Method::Decimal => emit_number(&self.number_as(method, item, &Type::Numeric(None))?, next),
+            Method::Boolean => next(Node::boolean(self.truth(item)?)),
+            Method::String => {
+                let truth = item.as_bool().map(|truth| if truth { "true" } else { "false" });
+                let missing =
+                    || Stop::data(NON_NUMERIC_ITEM, misapplied(method, "a boolean, string, or numeric value"));
+                let text = item.as_str().or(item.as_number()).or(truth).ok_or_else(missing)?;
+                next(Builder::build(|out| out.string(text))?.root())
+            }
+        }
+    }
+
+    /// The text of an item as a finite number of type `ty`. For an integer type, only a number is rounded.
+    pub(super) fn number_as(&self, method: Method, item: Node<'_>, ty: &Type) -> Flow<String> {
+        let Some(text) = item.as_number().or(item.as_str()) else {
+            return Err(Stop::data(NON_NUMERIC_ITEM, misapplied(method, "a string or numeric value")));
+        };
+        let read_as = if item.kind() == Kind::String && ty.is_integer() { ty } else { &Type::Numeric(None) };
+        let read = parse_value(text, read_as, self.context.format());
+        match read
+            .and_then(|number| cast(self.context, number, read_as, ty, CastContext::Explicit))
+            .map_err(Stop::numeric)
+        {
+            Ok(Value::Numeric(number)) if !number.is_finite() => Err(invalid_argument(method, text, ty)),
+            Ok(number) => Ok(to_text(&number, self.context.format())),
+            Err(Stop::Data(_)) => Err(invalid_argument(method, text, ty)),
+            Err(other) => Err(other),
+        }
+    }
+
+    fn truth(&self, item: Node<'_>) -> Flow<bool> {
+        let (text, ty) = match (item.as_bool(), item.as_number(), item.as_str()) {
+            (Some(truth), ..) => return Ok(truth),
+            (_, Some(number), _) => (number, Type::Int32),
+            (.., Some(text)) => (text, Type::Bool),
+            _ => {
+                return Err(Stop::data(
+                    NON_NUMERIC_ITEM,
+                    misapplied(Method::Boolean, "a boolean, string, or numeric value"),
+                ));
+            }
+        };
+        match parse_value(text, &ty, self.context.format()) {
+            Ok(value) if text.trim() == text => Ok(!matches!(value, Value::Bool(false) | Value::Int32(0))),
+            _ => Err(invalid_argument(Method::Boolean, text, &Type::Bool)),
         }
     }
 

@@ -94,6 +94,8 @@ pub enum Step {
     Filter(Predicate),
     /// A method without arguments
     Method(Method),
+    /// `.decimal(precision)` or `.decimal(precision, scale)`
+    Decimal(i32, Option<i32>),
     /// `.datetime()`, with its template
     DateTime(Option<String>),
 }
@@ -128,7 +130,8 @@ symbols! {
     Comparison { Equal "==", NotEqual "!=", Less "<", LessEqual "<=", Greater ">", GreaterEqual ">=" }
     /// An item method.
     Method {
-        Type "type", Size "size", Double "double", Abs "abs", Floor "floor", Ceiling "ceiling", KeyValue "keyvalue"
+        Type "type", Size "size", Double "double", Abs "abs", Floor "floor", Ceiling "ceiling", KeyValue "keyvalue",
+        Boolean "boolean", String "string", Integer "integer", Bigint "bigint", Number "number", Decimal "decimal"
     }
 }
 
@@ -186,6 +189,12 @@ impl Hash for JsonPath {
 impl Datum for JsonPath {
     fn ty(&self) -> Type {
         Extended::JsonPath.ty()
+    }
+
+    fn feature_level(&self) -> u32 {
+        // The canonical text has one spelling of each call. A string that contains one errs on the safe side.
+        let newer = [".boolean(", ".string(", ".integer(", ".bigint(", ".number(", ".decimal("];
+        if newer.iter().any(|call| self.text.contains(call)) { 4 } else { self.ty().feature_level() }
     }
 
     fn memory(&self) -> usize {

@@ -325,11 +325,25 @@ impl<'a> Parser<'a> {
             return Ok(Step::Key(name));
         }
         let step = match Method::from_symbol(&name) {
+            Some(Method::Decimal) if !self.is(")") => {
+                Step::Decimal(self.integer()?, if self.accept(",")? { Some(self.integer()?) } else { None })
+            }
             Some(method) => Step::Method(method),
+            None if ["date", "time", "time_tz", "timestamp", "timestamp_tz"].contains(&&*name.to_lowercase()) => {
+                let hint = "Extract the string, and cast it to a date or time type.";
+                return Err(Error::unsupported(format_args!("the jsonpath method .{name}()"), hint));
+            }
             None if !name.eq_ignore_ascii_case("datetime") => return Err(self.unexpected()),
             None => Step::DateTime(if self.is(")") { None } else { Some(self.string()?) }),
         };
         self.require(")").map(|()| step)
+    }
+
+    fn integer(&mut self) -> Result<i32, Error> {
+        let is_negative = !self.accept("+")? && self.accept("-")?;
+        let number = if let Token::Number(digits) = self.token { digits.parse::<i32>().ok() } else { None };
+        let number = number.ok_or_else(|| self.unexpected())?;
+        self.advance().map(|_| if is_negative { -number } else { number })
     }
 
     fn level(&mut self) -> Result<u32, Error> {

@@ -114,6 +114,8 @@ impl Display for Step {
             Step::Descendants(first, last) => write!(f, ".**{{{} to {}}}", level(*first), level(*last)),
             Step::Filter(predicate) => write!(f, "?({predicate})"),
             Step::Method(method) => write!(f, ".{}()", method.symbol()),
+            Step::Decimal(precision, None) => write!(f, ".decimal({precision})"),
+            Step::Decimal(precision, Some(scale)) => write!(f, ".decimal({precision},{scale})"),
             Step::DateTime(None) => f.write_str(".datetime()"),
             Step::DateTime(Some(template)) => write!(f, ".datetime({})", Quoted(template)),
         }
