@@ -99,6 +99,10 @@ pub trait EvalContext: Send + Sync {
     fn database(&self) -> &str;
     /// The current user.
     fn user(&self) -> &str;
+    /// The method and the identity of the authentication; `None` if the client was trusted.
+    fn system_user(&self) -> Option<&str> {
+        None
+    }
     /// The user who connected.
     fn session_user(&self) -> &str {
         self.user()

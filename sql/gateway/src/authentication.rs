@@ -31,6 +31,14 @@ const REMEMBERED: usize = 1000;
 const ITERATIONS: u32 = 4096;
 const SALT_BYTES: usize = 16;
 
+/// The result of a successful authentication.
+pub(crate) struct Proof {
+    /// The OID of the role.
+    pub role: u32,
+    /// The method and the identity, as `SYSTEM_USER` shows them.
+    pub system_user: String,
+}
+
 /// When each role is next answered at each address. A right password waits too: else it would be told by its speed.
 #[derive(Default)]
 pub(crate) struct Failures(Mutex<HashMap<(IpAddr, String), Instant>>);
@@ -84,14 +92,14 @@ impl Client {
         Err(refused("connections from other machines require TLS", "Connect with sslmode=verify-full."))
     }
 
-    /// The OID of the role that it has proved to be; `None` where it need not.
+    /// The role that it has proved to be; `None` where it need not.
     pub(crate) async fn authenticate(
         &mut self,
         user: &str,
         roles: &Roles,
         config: &Config,
         failures: &Failures,
-    ) -> Result<Option<u32>, Refusal> {
+    ) -> Result<Option<Proof>, Refusal> {
         let Some(seed) = &roles.seed else {
             if self.is_local() || config.without_passwords {
                 return Ok(None);
@@ -104,7 +112,8 @@ impl Client {
         // Only now: whoever knows the roles knows the keys too.
         let certificate =
             self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.refuses(&shown.key)));
-        if !certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user) {
+        let has_certificate = certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user);
+        if !has_certificate {
             let made_up = made_up(seed, user);
             let server_final = self.exchange(role.and_then(|role| role.verifier.as_ref()).unwrap_or(&made_up)).await?;
             let now = timestamp_from_system(SystemTime::now());
@@ -121,13 +130,11 @@ impl Client {
             };
             self.ask(reply::SASL_FINAL, server_final.as_bytes()).await?;
         }
-        let role = role.filter(|role| role.login);
-        Ok(Some(
-            role.ok_or_else(|| {
-                refused(format!("role \"{user}\" is not permitted to log in"), "The role needs the LOGIN attribute.")
-            })?
-            .oid,
-        ))
+        let role = role.filter(|role| role.login).ok_or_else(|| {
+            refused(format!("role \"{user}\" is not permitted to log in"), "The role needs the LOGIN attribute.")
+        })?;
+        let system_user = if has_certificate { format!("cert:CN={user}") } else { format!("scram-sha-256:{user}") };
+        Ok(Some(Proof { role: role.oid, system_user }))
     }
 
     async fn exchange(&mut self, verifier: &Verifier) -> Result<Option<String>, Refusal> {

@@ -16,6 +16,7 @@
 //!
 //! Left out: the replication and function-call protocols, binary COPY, other passwords than SCRAM.
 
+use crate::authentication::Proof;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -375,8 +376,9 @@ impl Gateway {
         }
     }
 
-    /// What a client wants a session with, and the OID of the role that it has proved to be; `None` if it wants none. The client is away during its handshake.
-    async fn open(&self, client: &mut Option<Client>) -> Result<Option<(Parameters, Option<u32>)>, Refusal> {
+    /// The parameters of the session that a client wants, and the role that it has proved to be; `None` if it wants
+    /// no session. The client is away during its handshake.
+    async fn open(&self, client: &mut Option<Client>) -> Result<Option<(Parameters, Option<Proof>)>, Refusal> {
         while let Some(opening) = client {
             match startup::open(opening, self.config.credentials.is_some()).await? {
                 Opening::Session(parameters) => {
@@ -430,7 +432,7 @@ impl Gateway {
     async fn session(
         &self,
         parameters: Parameters,
-        proved: Option<u32>,
+        proved: Option<Proof>,
         ticket: &Ticket,
     ) -> Result<(Session, BytesMut), Error> {
         let database = self.databases.open(&parameters.database)?;
@@ -442,7 +444,10 @@ impl Gateway {
             scratch: self.scratch.clone(),
         };
         let mut session = Session::new(database, parameters.user, parameters.database, environment)?;
-        proved.into_iter().for_each(|oid| session.authenticated_as(oid));
+        if let Some(Proof { role, system_user }) = proved {
+            session.authenticated_as(role);
+            session.set_system_user(system_user);
+        }
         session.start().await?;
         ticket.member.set_session(&session);
         let mut greeting = BytesMut::with_capacity(1024);

@@ -168,6 +168,7 @@ pub struct Identity {
     pub process_id: i32,
     /// The OID of the role that its client has proved to be.
     pub(crate) proved: OnceLock<u32>,
+    pub(crate) system_user: OnceLock<String>,
     pub(crate) endpoints: OnceLock<Endpoints>,
     /// Those that were asked for last, with the role that was set.
     rights: Mutex<Option<KeptRights>>,
@@ -183,6 +184,7 @@ impl Identity {
             database,
             process_id,
             proved: OnceLock::new(),
+            system_user: OnceLock::new(),
             endpoints: OnceLock::new(),
             rights: Mutex::default(),
         }
@@ -283,6 +285,10 @@ impl EvalContext for StatementContext {
     fn user(&self) -> &str {
         let definer = self.nesting.definer.as_ref().map(|rights| rights.user.as_str());
         definer.or(self.settings.role()).unwrap_or(self.session_user())
+    }
+
+    fn system_user(&self) -> Option<&str> {
+        self.identity.system_user.get().map(String::as_str)
     }
 
     fn session_user(&self) -> &str {

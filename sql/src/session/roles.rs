@@ -24,6 +24,11 @@ impl Session {
         assert!(is_first, "a session is authenticated once");
     }
 
+    /// Records how the client was authenticated, for `SYSTEM_USER`.
+    pub fn set_system_user(&mut self, method_and_identity: String) {
+        self.identity.system_user.get_or_init(|| method_and_identity);
+    }
+
     pub(super) fn rights(&self) -> Result<Arc<Rights>, Error> {
         self.identity.current_rights(&*self.database, &self.settings.view())
     }

@@ -111,9 +111,28 @@ pub fn collated_case_mapping(name: &str) -> Option<FunctionSig> {
             let dotted = is_turkic.then(|| original.replace('I', "ı").replace('İ', "i"));
             Ok(Value::text(dotted.as_deref().unwrap_or(original).to_lowercase()))
         }),
+        "casefold" => Body::Code(|_, arguments| {
+            let (original, is_turkic) = (text(&arguments[0])?, has_dotless_i(text(&arguments[1])?));
+            let dotted = is_turkic.then(|| original.replace('I', "ı").replace('İ', "i"));
+            Ok(Value::text(fold_case(dotted.as_deref().unwrap_or(original))))
+        }),
         _ => return None,
     };
     Some(FunctionSig::new(name, vec![Type::Text, Type::Text], Type::Text, body))
+}
+
+/// Unicode's full case folding, derived from the case mappings.
+fn fold_case(original: &str) -> String {
+    let mut folded = String::with_capacity(original.len());
+    for letter in original.chars() {
+        match letter {
+            'ı' => folded.push(letter),
+            // Cherokee folds to upper case.
+            '\u{13A0}'..='\u{13FD}' | '\u{AB70}'..='\u{ABBF}' => folded.extend(letter.to_uppercase()),
+            _ => folded.extend(letter.to_lowercase().flat_map(char::to_uppercase).flat_map(char::to_lowercase)),
+        }
+    }
+    folded
 }
 
 #[cfg(test)]

@@ -346,3 +346,21 @@ pub(super) fn at_local(context: &dyn EvalContext, function: &super::FunctionSig,
     let (from, to) = (&function.arguments[0], &function.result);
     crate::cast::cast(context, a[0].clone(), from, to, crate::cast::CastContext::Explicit)
 }
+
+/// `generate_series` with the time zone in which days and months are added.
+pub(super) fn series_in_zone(_: Context<'_>, function: &super::FunctionSig, a: &[Value]) -> Result<Value> {
+    let &[Value::TimestampTz(mut next), Value::TimestampTz(stop), Value::Interval(step), ref zone] = a else {
+        return Err(mismatch("timestamp with time zone", &a[0]));
+    };
+    let (zone, direction, mut values) = (zone_argument(zone)?.into_calendar_zone(), step.span().cmp(&0), Vec::new());
+    if direction.is_eq() {
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot equal zero"));
+    }
+    while next.cmp(&stop) != direction {
+        crate::cancel::check_interrupt()?;
+        quorate_budget::check()?;
+        values.push(Value::TimestampTz(next));
+        next = step.add_to_timestamptz(next, &zone)?;
+    }
+    Ok(function.set(values))
+}

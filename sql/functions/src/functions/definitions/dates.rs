@@ -135,6 +135,7 @@ pub(super) const LEVEL_4: &[Definition] = &[
     function("timezone(timetz) -> timetz", crate::functions::timetz::at_local).stable(),
     function("date_add(timestamptz, interval) -> timestamptz", dates::shift::<false>).stable(),
     function("date_add(timestamptz, interval, text) -> timestamptz", dates::shift::<false>),
+    typed("generate_series(timestamptz, timestamptz, interval, text) -> setof timestamptz", dates::series_in_zone),
     function("date_subtract(timestamptz, interval) -> timestamptz", dates::shift::<true>).stable(),
     function("date_subtract(timestamptz, interval, text) -> timestamptz", dates::shift::<true>),
 ];

@@ -174,6 +174,7 @@ pub(super) const LEVEL_3: &[Definition] = &[
 ];
 
 pub(super) const LEVEL_4: &[Definition] = &[
+    function("casefold(text) -> text", strings::lower),
     function("to_bin(int4) -> text", strings::binary::to_radix::<2>),
     function("to_bin(int8) -> text", strings::binary::to_radix::<2>),
     function("to_oct(int4) -> text", strings::binary::to_radix::<8>),

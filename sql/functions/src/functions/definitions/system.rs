@@ -171,6 +171,7 @@ pub(super) const LEVEL_3: &[Definition] = &[
 ];
 
 pub(super) const LEVEL_4: &[Definition] = &[
+    function("system_user() -> text", |context, _| Ok(context.system_user().map(str::to_owned).into())).stable(),
     function("inet_server_addr() -> inet", connection::address::<SERVER>).stable(),
     function("inet_client_addr() -> inet", connection::address::<CLIENT>).stable(),
 ];

@@ -120,7 +120,13 @@ impl BodyParser<'_> {
             };
             self.next += length + 1;
             self.one_of(&[("type", ()), ("rowtype", ())])?;
-            return Ok(copied);
+            let mut is_array = self.eat("array");
+            while self.eat("[") {
+                self.next += usize::from(self.peek().text.starts_with(|first: char| first.is_ascii_digit()));
+                self.expect("]")?;
+                is_array = true;
+            }
+            return Ok(if is_array { (VariableType::ArrayOf(Box::new(copied.0)), TypeClass::Scalar) } else { copied });
         }
         let pseudo = match parts[..] {
             _ if self.ahead(length).is("[") => None,

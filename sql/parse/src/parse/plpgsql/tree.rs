@@ -86,6 +86,8 @@ pub enum VariableType {
     OfColumn(Vec<String>),
     /// `[schema.]table%ROWTYPE`.
     RowOf(Vec<String>),
+    /// One of the three before, followed by `[]` or ARRAY.
+    ArrayOf(Box<VariableType>),
     /// The hidden variable of a simple CASE, which has the type of its value.
     OfValue,
 }

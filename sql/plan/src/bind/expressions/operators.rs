@@ -31,6 +31,15 @@ impl Binder<'_> {
     fn form(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
         match expr {
             ast::Expr::Nested(inner) => self.form(inner),
+            // The word is not reserved here, so a column or a variable keeps this name.
+            ast::Expr::Identifier(ident)
+                if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("system_user") =>
+            {
+                match self.column(std::slice::from_ref(ident)) {
+                    Err(error) if error.code == SqlState::UNDEFINED_COLUMN => self.call("system_user", Vec::new()),
+                    column => column,
+                }
+            }
             ast::Expr::Identifier(ident) => match without_parentheses(ident) {
                 Some(name) if self.level.relations.is_empty() || self.column(std::slice::from_ref(ident)).is_err() => {
                     self.named_call(name, Vec::new().into())

@@ -280,7 +280,23 @@ pub(super) fn refuse_statement(statement: &Statement) -> Result<(), Error> {
 }
 
 fn variable_type(variable: &Variable, earlier: &[Declared], context: &StatementContext) -> Result<Declared, Error> {
-    Ok(match &variable.ty {
+    let VariableType::ArrayOf(element) = &variable.ty else {
+        return single_type(variable, &variable.ty, earlier, context);
+    };
+    match single_type(variable, element, earlier, context)? {
+        Declared { domain: Some(_), .. } => Err(Error::unsupported("an array of a domain", "Use its base type.")),
+        Declared { ty, .. } => Ok(Declared::plain(if ty.element().is_some() { ty } else { ty.array() })),
+    }
+}
+
+fn single_type(
+    variable: &Variable,
+    written: &VariableType,
+    earlier: &[Declared],
+    context: &StatementContext,
+) -> Result<Declared, Error> {
+    Ok(match written {
+        VariableType::ArrayOf(_) => return Err(Error::internal("the element of an array type is an array")),
         VariableType::Provided | VariableType::OfValue => Declared::plain(Type::Unknown),
         VariableType::Record => Declared::plain(Type::RECORD),
         VariableType::Refcursor => Declared::plain(Extended::Refcursor.ty()),
