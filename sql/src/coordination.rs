@@ -39,6 +39,8 @@ pub(crate) struct Coordination {
     pub member: Arc<Member>,
     /// The session has used any of this. Most never do, and pay only for looking here.
     is_used: AtomicBool,
+    /// See [`Coordination::wait_in_place`].
+    waits_in_place: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -61,7 +63,14 @@ pub(crate) struct Mark {
 impl Coordination {
     pub(crate) fn new(database: Arc<dyn Database>, timer: Arc<dyn Timer>, process_id: i32, user: &str) -> Coordination {
         let member = database.gateways().board().enter(process_id, user);
-        Coordination { database, timer, member, is_used: AtomicBool::new(false), state: Mutex::default() }
+        Coordination {
+            database,
+            timer,
+            member,
+            is_used: false.into(),
+            waits_in_place: false.into(),
+            state: Mutex::default(),
+        }
     }
 
     pub(crate) fn is_used(&self) -> bool {
@@ -77,10 +86,24 @@ impl Coordination {
         self.is_used().then(|| self.state())
     }
 
-    /// Runs a function's call. It asks for a lock once, and never waits until that is free.
-    pub(crate) async fn call(&self, call: GridCall, rights: &Rights) -> Result<Value, Error> {
+    /// Says whether the running statement has committed a transaction. It cannot be retried then, so its calls wait for
+    /// advisory locks themselves.
+    pub(crate) fn wait_in_place(&self, waits: bool) {
+        self.waits_in_place.store(waits, Ordering::Relaxed);
+    }
+
+    /// Runs a function's call. Unless it [waits in place](Coordination::wait_in_place), it asks for a lock only once.
+    pub(crate) async fn call(
+        &self,
+        call: GridCall,
+        rights: &Rights,
+        lock_timeout: Option<Duration>,
+    ) -> Result<Value, Error> {
         Ok(match call {
             GridCall::Lock { lock, for_transaction, waits } => {
+                if waits && self.waits_in_place.load(Ordering::Relaxed) {
+                    self.await_in_place(lock, lock_timeout).await?;
+                }
                 let is_held = self.lock(lock, for_transaction, waits).await?;
                 if waits { nothing() } else { Value::Bool(is_held) }
             }

@@ -17,6 +17,7 @@ mod activity;
 mod api;
 mod cursors;
 mod databases;
+mod detach;
 mod epochs;
 mod explain;
 mod indexes;

@@ -255,7 +255,7 @@ impl Transaction for SessionTransaction {
         }
         (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
         self.strict_locks = options.strict_locks;
-        self.tables.begin_statement();
+        self.tables.begin_statement(options);
         self.set_lock_timeout(options.lock_timeout);
     }
 
@@ -456,6 +456,14 @@ impl Transaction for SessionTransaction {
 
     fn yield_to_writers(&mut self) {
         self.tables.yields = true;
+    }
+
+    fn exclude_readers(&mut self, objects: &[u32]) {
+        self.tables.exclusive = objects.to_vec();
+    }
+
+    async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
+        self.await_users(table.id).await
     }
 
     async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {

@@ -97,6 +97,7 @@ struct Values {
     partial_results: bool,
     work_memory: Option<usize>,
     strict_locks: bool,
+    only_writers_lock: bool,
     create_epoch_at_commit: bool,
     durable_commit: bool,
     /// The changes of roles that the transaction has made. Kept here, they follow its savepoints and retries.
@@ -190,6 +191,11 @@ impl View {
     /// Whether `quorate.row_locks` is `strict`.
     pub fn strict_locks(&self) -> bool {
         self.0.strict_locks
+    }
+
+    /// Whether `quorate.table_locks` is `postgresql`.
+    pub fn readers_lock(&self) -> bool {
+        !self.0.only_writers_lock
     }
 
     /// `partial_results`.
@@ -734,6 +740,7 @@ impl Values {
             "create_epoch_at_commit" => self.create_epoch_at_commit = text == "on",
             "durable_commit" => self.durable_commit = text == "on",
             "quorate.row_locks" => self.strict_locks = text == "strict",
+            "quorate.table_locks" => self.only_writers_lock = text == "writers",
             "partial_results" => self.partial_results = text == "on",
             "quorate.work_memory" => {
                 self.work_memory = text.parse::<usize>().ok().filter(|kb| *kb > 0).map(|kb| kb << 10)

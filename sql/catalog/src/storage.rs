@@ -420,6 +420,16 @@ pub trait Transaction: Send {
     }
     /// Declares that the running statement's DDL should wait for open writers without keeping new ones waiting.
     fn yield_to_writers(&mut self) {}
+    /// Declares that the running statement's DDL also waits for the readers of these objects and of any that it drops,
+    /// and that new readers wait for it. An empty list withdraws that. Only READ COMMITTED readers take part.
+    fn exclude_readers(&mut self, objects: &[u32]) {
+        let _ = objects;
+    }
+    /// Waits until the transactions that now hold any lock on a table have ended, without blocking others.
+    async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
+        let _ = table;
+        Ok(())
+    }
     /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered. If the
     /// statement writes or locks, waits for other DDL on them, and below SERIALIZABLE makes later DDL wait in turn. The
     /// same applies to the sequences declared so far. `Ok(true)`: call `catalog` and plan again.

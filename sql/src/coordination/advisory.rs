@@ -6,6 +6,7 @@
 //!
 //! Functions only count. A lock that has to be waited for fails its statement, which the session repeats when it has the lock; locks whose count is
 //! zero are given up between statements. So a statement can be repeated without taking a lock twice.
+//! A routine that has committed cannot be repeated, and waits inside the function instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -158,8 +159,29 @@ impl Coordination {
         self.is_used().then(|| self.member.posted().wanted).flatten()
     }
 
-    /// Waits until it has a lock. 40P01 if those who hold it wait for this session.
-    pub(crate) async fn await_lock(&self, lock: AdvisoryLock) -> Result<(), Error> {
+    /// Waits for a lock inside a statement that is never retried.
+    pub(super) async fn await_in_place(&self, lock: AdvisoryLock, timeout: Option<Duration>) -> Result<(), Error> {
+        if self.member.posted().claims.get(&lock) == Some(&true) {
+            return Ok(());
+        }
+        // The holder may be waiting for a lock that this statement has already unlocked.
+        self.release_unused().await;
+        self.member.posted().wanted = Some(lock);
+        let ended = self.await_lock(lock, timeout).await;
+        // An exception handler may catch the error and continue.
+        self.member.posted().wanted = None;
+        ended
+    }
+
+    /// Waits until it has a lock. 40P01 if those who hold it wait for this session, and 55P03 after `timeout`.
+    pub(crate) async fn await_lock(&self, lock: AdvisoryLock, timeout: Option<Duration>) -> Result<(), Error> {
+        let waiting = self.take_when_free(lock);
+        let Some(limit) = timeout else { return waiting.await };
+        let timed_out = || Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+        within(&*self.timer, limit, waiting).await.unwrap_or_else(timed_out)
+    }
+
+    async fn take_when_free(&self, lock: AdvisoryLock) -> Result<(), Error> {
         while let Some(holder) = self.take(lock).await? {
             let question = Question::AwaitRelease(holder.token, holder.lock);
             let released = async {

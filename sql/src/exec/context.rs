@@ -416,7 +416,9 @@ impl EvalContext for StatementContext {
 
     fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
         let rights = self.rights()?;
-        Ok(self.awaited(Request::Call, async move |it| it.remembered.coordination.call(call, &rights).await)?.into())
+        let run =
+            async move |it: Self| it.remembered.coordination.call(call, &rights, it.settings.lock_timeout()).await;
+        Ok(self.awaited(Request::Call, run)?.into())
     }
 
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {

@@ -73,7 +73,7 @@ pub(crate) async fn run(
     let semantics = context.grid_semantics();
     let mut editor =
         Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
-    editor.lock_targets(&ddl.change).await?;
+    editor.lock_targets(ddl).await?;
     let before = editor.catalog();
     if let Some(kind) = ddl.altered_view_kind() {
         editor.require_kind(kind, &ddl.change)?;

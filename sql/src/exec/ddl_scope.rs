@@ -49,7 +49,8 @@ pub(crate) async fn run(
         Change::Truncate { .. } => Some(Box::pin(Truncation::begin(&statement.change, run, transaction)).await?),
         _ => None,
     };
-    if alone && (statement.concurrently || is_background_work(&statement.change)) {
+    let is_concurrent = statement.concurrently || statement.change.detaches_concurrently().is_some();
+    if alone && (is_concurrent || is_background_work(&statement.change)) {
         transaction.yield_to_writers();
     }
     store.set_scope(scope);

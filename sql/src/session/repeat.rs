@@ -9,10 +9,7 @@ use std::sync::Arc;
 use super::prepared::Compiled;
 use super::statement::{Attempted, HELD_BACK_BYTES_MAX, Surroundings, backoff, finish, plan};
 use super::transaction::Open;
-use crate::board::AdvisoryLock;
-use crate::cancel::within;
-use crate::coordination::Coordination;
-use crate::error::{Error, SqlState};
+use crate::error::Error;
 use crate::exec::Run;
 use crate::exec::deferred::clear_doubts;
 use crate::exec::routines::TopLevel;
@@ -70,7 +67,7 @@ pub(super) async fn repeatably(
         remembered.routines.roll_back_to(savepoint, &mut *open.transaction);
         remembered.routines.rewind(&marks.2);
         if let Some(lock) = wanted {
-            await_lock(coordination, lock, &again).await?;
+            coordination.await_lock(lock, again.settings.lock_timeout()).await?;
         } else {
             (attempt, again.to_mut().repeated) = (attempt + 1, true);
             if let Some(pause) = backoff(attempt) {
@@ -127,12 +124,4 @@ pub(super) async fn check_deferred(mut surroundings: Surroundings, open: &mut Op
         }
         open.transaction.restart_statement().await?;
     }
-}
-
-async fn await_lock(coordination: &Coordination, lock: AdvisoryLock, surroundings: &Surroundings) -> Result<(), Error> {
-    let waiting = coordination.await_lock(lock);
-    let Some(limit) = surroundings.settings.lock_timeout() else { return waiting.await };
-    within(&*coordination.timer, limit, waiting)
-        .await
-        .unwrap_or_else(|| Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")))
 }

@@ -101,6 +101,7 @@ impl Surroundings {
             repeated: self.repeated,
             locks_tables: false,
             strict_locks: self.settings.strict_locks(),
+            readers_lock: self.settings.readers_lock(),
         }
     }
 
@@ -187,6 +188,7 @@ impl Session {
                     Err(error)
                 }
             };
+            self.remembered.coordination.wait_in_place(false);
             self.return_sequence_values().await;
             result
         })
@@ -237,6 +239,11 @@ impl Session {
             && let Change::Analyze(targets) = &ddl.change
         {
             Box::pin(self.await_locked_tables(targets)).await?;
+        }
+        if let Statement::Ddl(ddl) = &*statement
+            && let Some(parent) = ddl.change.detaches_concurrently()
+        {
+            return Box::pin(self.detach_concurrently(parent, compiled, end)).await;
         }
         self.run_planned(compiled, parameters, end).await
     }

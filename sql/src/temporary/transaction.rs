@@ -292,6 +292,14 @@ impl Transaction for TemporaryTransaction {
         self.inner.yield_to_writers();
     }
 
+    fn exclude_readers(&mut self, objects: &[u32]) {
+        self.inner.exclude_readers(objects);
+    }
+
+    async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
+        self.inner.outlast_users(table).await
+    }
+
     async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
         self.inner.await_tables(&stored, how).await

@@ -133,6 +133,62 @@ async fn other_ddl_waits_for_open_writers_and_new_writers_wait_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn exclusive_ddl_and_readers_wait_for_each_other() {
+    let more = "CREATE TABLE log (n int) PARTITION BY LIST (n); CREATE TABLE log1 PARTITION OF log FOR VALUES IN (1);
+        CREATE TABLE log2 PARTITION OF log FOR VALUES IN (2); INSERT INTO log VALUES (1), (2)";
+    let grid = start(Options { instances: 2, managers: Some(1), k: 1, ..Options::default() }, more).await;
+    let (mut reader, mut admin, mut late) = (grid.session(1), connect(&grid, 2).await, connect(&grid, 1).await);
+    let read = "BEGIN; SELECT FROM p; SELECT FROM c; SELECT FROM log";
+    for change in ["ALTER TABLE p ADD CHECK (n >= 0)", "TRUNCATE p CASCADE", "TRUNCATE log1", "BEGIN; LOCK c; COMMIT"] {
+        must(&mut reader, read).await;
+        // A reader that goes on to write passes the DDL that waits for it.
+        let commit = must(&mut reader, "UPDATE p SET n = 1; DELETE FROM c; COMMIT");
+        after_wait(&grid, &mut admin, change, commit).await.unwrap_or_else(|failure| panic!("{change}: {failure}"));
+    }
+
+    must(&mut reader, read).await;
+    must(&mut admin.0, "CREATE INDEX ON c (p); ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p").await;
+    must(&mut admin.0, "ALTER TABLE c DISTRIBUTE BY HASH").await;
+    let mode = "SELECT mode FROM pg_locks WHERE relation = 'c'::regclass";
+    assert_eq!(admin.0.value(mode).await.unwrap(), "AccessShareLock");
+    assert_eq!(admin.0.refused("SET LOCAL lock_timeout = '20ms'; DROP TABLE c").await, "55P03");
+    let detach = "ALTER TABLE log DETACH PARTITION log2 CONCURRENTLY";
+    let commit = async {
+        assert_eq!(late.0.number("SELECT count(*) FROM log").await.unwrap(), 0);
+        must(&mut reader, "COMMIT").await;
+    };
+    after_wait(&grid, &mut admin, detach, commit).await.unwrap();
+
+    let reload = "BEGIN; TRUNCATE log2; INSERT INTO log2 VALUES (7)";
+    must(&mut admin.0, reload).await;
+    for passes in ["SET LOCAL quorate.table_locks = writers", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"] {
+        must(&mut reader, &format!("BEGIN; {passes}")).await;
+        assert_eq!(reader.number("SELECT n FROM log2").await.unwrap(), 2);
+        must(&mut reader, "COMMIT").await;
+    }
+    after_wait(&grid, &mut late, "SELECT 1 / (n - 2) FROM log2", must(&mut admin.0, "COMMIT")).await.unwrap();
+    must(&mut reader, "SET quorate.table_locks = writers; BEGIN; SELECT FROM log2").await;
+    must(&mut admin.0, "DROP TABLE log2").await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_routine_that_has_committed_waits_for_an_advisory_lock() {
+    let grid = start(Options { instances: 1, managers: Some(1), k: 1, ..Options::default() }, "").await;
+    let (mut holder, mut runner) = (grid.session(1), connect(&grid, 1).await);
+    must(&mut holder, "SELECT pg_advisory_lock(1)").await;
+    let impatient = "DO $$ BEGIN COMMIT; SET LOCAL lock_timeout = '20ms';
+        BEGIN PERFORM pg_advisory_lock(1); EXCEPTION WHEN lock_not_available THEN INSERT INTO c (p) VALUES (1); END;
+        END $$";
+    must(&mut runner.0, impatient).await;
+    let patient = "DO $$ BEGIN INSERT INTO c (p) VALUES (2); COMMIT;
+        PERFORM pg_advisory_xact_lock(1); INSERT INTO c (p) VALUES (4); END $$";
+    after_wait(&grid, &mut runner, patient, must(&mut holder, "SELECT pg_advisory_unlock(1)")).await.unwrap();
+    assert_eq!(holder.number("SELECT sum(p) FROM c WHERE pg_try_advisory_lock(1)").await.unwrap(), 7);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_only_locks_rows_passes_trigger_ddl_until_it_writes() {
     let more = "CREATE TABLE seen (op text); INSERT INTO c (p) VALUES (1), (2), (3);
         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql

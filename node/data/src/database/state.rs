@@ -72,7 +72,7 @@ pub(crate) struct DatabaseState {
     pub(crate) gateways: RwLock<Vec<u32>>,
     /// The default isolation level, if the database was created with one.
     pub(crate) isolation: Option<Isolation>,
-    /// Whether sessions begin with `quorate.row_locks = postgresql`.
+    /// Whether sessions begin with `quorate.row_locks` and `quorate.table_locks` set to `postgresql`.
     pub(crate) has_postgresql_locks: bool,
     pub(crate) has_ordered_sequences: AtomicBool,
     pub(crate) has_auto_placement: AtomicBool,

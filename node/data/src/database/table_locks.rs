@@ -1,4 +1,5 @@
 //! Table locks, which make DDL wait for the open writers below SERIALIZABLE on all gateways, and new writers for DDL.
+//! READ COMMITTED readers take part too, but only the strongest block excludes them.
 //!
 //! A writer records its [`Usage`] of a table at its own gateway alone, which costs no message. DDL and LOCK TABLE place
 //! a [`Block`] at every gateway. Correctness does not depend on these locks: if one is lost, or a gateway does not
@@ -39,6 +40,8 @@ type Txn = u64;
 /// Their order is only for sorting. [`Usage::covers`] compares their strength.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Usage {
+    /// The transaction has only read the table, and its next statement should find it unchanged.
+    Read,
     /// The transaction only locks rows, and accepts the DDL that affects only writes.
     SharedRows,
     /// The same, with exclusive row locks.
@@ -52,7 +55,11 @@ pub(crate) enum Usage {
 impl Usage {
     /// Whether every block that excludes `other` also excludes this usage.
     fn covers(self, other: Usage) -> bool {
-        self == other || self == Usage::Write || other == Usage::SharedRows
+        match other {
+            Usage::Read => true,
+            Usage::SharedRows => self != Usage::Read,
+            _ => self == other || self == Usage::Write,
+        }
     }
 }
 
@@ -63,9 +70,12 @@ pub(crate) enum Block {
     Writes,
     /// For DDL that affects only writes.
     AllButLockers,
+    /// For any other DDL. Readers pass it.
     All,
     /// For a transaction that needs both [`Block::Writes`] and [`Block::AllButLockers`].
     AllButSharers,
+    /// For the statements that take PostgreSQL's ACCESS EXCLUSIVE lock.
+    AllAndReaders,
 }
 
 impl Block {
@@ -73,8 +83,9 @@ impl Block {
         match self {
             Block::Writes => matches!(usage, Usage::ExclusiveRows | Usage::Write),
             Block::AllButLockers => matches!(usage, Usage::Definition | Usage::Write),
-            Block::AllButSharers => usage != Usage::SharedRows,
-            Block::All => true,
+            Block::AllButSharers => !matches!(usage, Usage::Read | Usage::SharedRows),
+            Block::All => usage != Usage::Read,
+            Block::AllAndReaders => true,
         }
     }
 
@@ -82,6 +93,7 @@ impl Block {
     fn union(self, other: Block) -> Block {
         match (self, other) {
             _ if self == other => self,
+            (Block::AllAndReaders, _) | (_, Block::AllAndReaders) => Block::AllAndReaders,
             (Block::All, _) | (_, Block::All) => Block::All,
             _ => Block::AllButSharers,
         }
@@ -103,7 +115,7 @@ fn missing_blocks(granted: &Blocks, mut wanted: Blocks) -> Blocks {
 
 /// Whether the `held` usages make the `wanted` one of a table unnecessary.
 fn covers(held: &BTreeSet<(u32, Usage)>, table: u32, wanted: Usage) -> bool {
-    held.range((table, Usage::SharedRows)..=(table, Usage::Write)).any(|(_, usage)| usage.covers(wanted))
+    held.range((table, Usage::Read)..=(table, Usage::Write)).any(|(_, usage)| usage.covers(wanted))
 }
 
 fn exclude(blocks: &Blocks, usages: &[(u32, Usage)]) -> bool {

@@ -146,8 +146,10 @@ impl storage::Database for Database {
 
     fn first_settings(&self) -> Vec<(String, String)> {
         let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.words().to_owned());
-        let strict = (!self.inner.has_postgresql_locks).then(|| ("quorate.row_locks".to_owned(), "strict".to_owned()));
-        self.inner.isolation.map(setting).into_iter().chain(strict).collect()
+        let older = [("quorate.row_locks", "strict"), ("quorate.table_locks", "writers")];
+        let older = older.into_iter().filter(|_| !self.inner.has_postgresql_locks);
+        let older = older.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        self.inner.isolation.map(setting).into_iter().chain(older).collect()
     }
 
     fn roles(&self) -> Arc<Roles> {

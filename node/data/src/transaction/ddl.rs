@@ -154,7 +154,8 @@ impl SessionTransaction {
         if self.ddl.merges {
             self.lock_changes(&old, &new).await?;
             let affected = rows.iter().map(|(id, _)| *id).filter(|id| new.affects_writers(&old, *id));
-            let affected = affected.map(|id| (id, !new.affects_lockers(&self.known.catalog, id)));
+            let affected =
+                affected.map(|id| (id, self.block_for(&new, id, !new.affects_lockers(&self.known.catalog, id))));
             self.block_users(affected.collect()).await?;
         } else {
             self.write_at_once(&rows).await?;

@@ -35,7 +35,10 @@ impl Lockers {
 impl SessionTransaction {
     /// Notes the tables of a statement that is about to run, and the usages that it needs.
     pub(super) fn want_tables(&mut self, tables: &[Arc<Table>], how: TableUse) {
-        for table in tables.iter().filter(|_| how != TableUse::Read) {
+        if how == TableUse::Read {
+            return self.want_to_read(tables);
+        }
+        for table in tables {
             if how == TableUse::Write {
                 self.promote(table.id);
             } else if self.weak.as_ref().is_some_and(|weak| weak.validates_markers)

@@ -4,6 +4,9 @@
 //! those of its plan before it runs, and is planned again if DDL came first. A statement that finds further tables
 //! while it runs, such as those of foreign keys and triggers, is retried in that case.
 //!
+//! A READ COMMITTED block also has a usage of the tables that it reads, unless `quorate.table_locks` is `writers`. An
+//! autocommit query takes one only while some transaction has blocks. No result relies on those usages.
+//!
 //! Serializable writers take no usages. DDL stops them by locking the table's catalog row, which refuses their commits.
 
 use std::collections::BTreeMap;
@@ -15,7 +18,7 @@ use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{Placement, TableUse};
+use quorate_sql::storage::{Placement, StatementOptions, TableUse};
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
@@ -34,6 +37,10 @@ pub(super) struct TableLockState {
     pub(super) is_enabled: bool,
     /// See [`quorate_sql::storage::Transaction::yield_to_writers`].
     pub(super) yields: bool,
+    /// See [`quorate_sql::storage::Transaction::exclude_readers`]. Empty if the running statement excludes none.
+    pub(super) exclusive: Vec<u32>,
+    /// The options of the running statement, if it may take usages for reading.
+    reading: Option<StatementOptions>,
     /// The running statement is still being planned, so its catalog can be replaced.
     is_planning: bool,
     holder: Option<Box<TableHolder>>,
@@ -60,6 +67,8 @@ impl TableLockState {
         TableLockState {
             is_enabled,
             yields: false,
+            exclusive: Vec::new(),
+            reading: None,
             is_planning: false,
             holder: None,
             wanted: Vec::new(),
@@ -73,8 +82,10 @@ impl TableLockState {
         }
     }
 
-    pub(super) fn begin_statement(&mut self) {
+    pub(super) fn begin_statement(&mut self, options: StatementOptions) {
         (self.is_planning, self.yields) = (true, false);
+        self.exclusive.clear();
+        self.reading = (self.is_enabled && options.readers_lock).then_some(options);
         self.wanted.clear();
         self.deferred.clear();
         self.lockers.begin_statement();
@@ -142,6 +153,25 @@ impl SessionTransaction {
         }
     }
 
+    /// Notes the tables of a statement that only reads.
+    pub(super) fn want_to_read(&mut self, tables: &[Arc<Table>]) {
+        let Some(options) = self.tables.reading.filter(|_| self.is_read_committed()) else { return };
+        if !options.alone || self.database.table_locks.has_blocks() {
+            for table in tables.iter().filter(|table| self.known.rows.contains_key(&table.id)) {
+                self.tables.want(table.id, Usage::Read);
+            }
+        }
+    }
+
+    /// See [`quorate_sql::storage::Transaction::outlast_users`].
+    pub(super) async fn await_users(&mut self, table: u32) -> Result<(), Error> {
+        if !self.tables.is_enabled {
+            return Ok(());
+        }
+        let timeout = self.lock_timeout;
+        self.holder().outlast_users(table, timeout).await.map_err(self.fail())
+    }
+
     fn is_locking_tables(&self) -> bool {
         self.weak.as_ref().is_some_and(|weak| weak.locks_tables)
     }
@@ -170,10 +200,9 @@ impl SessionTransaction {
     }
 
     fn note_granted(&mut self, usages: &[(u32, Usage)]) {
-        self.tables.since.get_or_insert_with(Instant::now);
-        for (table, usage) in
-            usages.iter().filter_map(|(id, usage)| Some((self.known.catalog.table_by_id(*id)?, usage)))
-        {
+        for (id, usage) in usages.iter().filter(|(_, usage)| *usage != Usage::Read) {
+            self.tables.since.get_or_insert_with(Instant::now);
+            let Some(table) = self.known.catalog.table_by_id(*id) else { continue };
             match usage {
                 Usage::Write => self.tables.unwritten.remove(&table.storage_id),
                 _ => self.tables.unwritten.insert(table.storage_id, table.id),
@@ -249,7 +278,9 @@ impl SessionTransaction {
         if self.tables.is_planning && (self.is_read_committed() || self.is_untouched()) && self.adopt(newest.clone()) {
             return Ok(true);
         }
-        if wanted.iter().all(|(id, _)| self.is_compatible(&newest, *id)) { Ok(false) } else { Err(changed_catalog()) }
+        // A read view compares the definitions of its tables itself.
+        let holds = |(id, usage): &(u32, Usage)| *usage == Usage::Read || self.is_compatible(&newest, *id);
+        if wanted.iter().all(holds) { Ok(false) } else { Err(changed_catalog()) }
     }
 
     /// Before keys are locked for a change.
@@ -308,7 +339,7 @@ impl SessionTransaction {
         if mode < TableLock::Share {
             return Ok(());
         }
-        let block = if mode == TableLock::AccessExclusive { Block::All } else { Block::Writes };
+        let block = if mode == TableLock::AccessExclusive { Block::AllAndReaders } else { Block::Writes };
         self.holder().block([(table, block)].into(), WaitPolicy { timeout, yields: false }).await.map_err(self.fail())
     }
 
@@ -318,12 +349,21 @@ impl SessionTransaction {
         own.affects_writers(&self.known.catalog, id) && !own.affects_lockers(&self.known.catalog, id)
     }
 
+    /// The block for DDL that makes `own` the transaction's catalog.
+    pub(super) fn block_for(&self, own: &Catalog, id: u32, spares_lockers: bool) -> Block {
+        let exclusive = &self.tables.exclusive;
+        if spares_lockers {
+            Block::AllButLockers
+        } else if exclusive.contains(&id) || (!exclusive.is_empty() && own.object(id).is_none()) {
+            Block::AllAndReaders
+        } else {
+            Block::All
+        }
+    }
+
     /// Waits for the users of these tables and sequences, as far as they are committed, and keeps new ones waiting.
-    /// Each comes with whether its lockers are spared.
-    pub(super) async fn block_users(&mut self, ids: Vec<(u32, bool)>) -> Result<(), Error> {
-        let committed = ids.into_iter().filter(|(id, _)| self.known.rows.contains_key(id));
-        let block = |spares_lockers| if spares_lockers { Block::AllButLockers } else { Block::All };
-        let blocks = Blocks::from_iter(committed.map(|(id, spares_lockers)| (id, block(spares_lockers))));
+    pub(super) async fn block_users(&mut self, mut blocks: Blocks) -> Result<(), Error> {
+        blocks.retain(|id, _| self.known.rows.contains_key(id));
         if !self.tables.is_enabled || blocks.is_empty() {
             return Ok(());
         }
@@ -335,7 +375,8 @@ impl SessionTransaction {
     /// See [`quorate_sql::storage::Transaction::hold_writers`].
     pub(super) async fn stop_writers(&mut self, table: u32) -> Result<(), Error> {
         self.promote(table);
-        self.block_users(vec![(table, self.spares_lockers(&self.own_catalog(), table))]).await?;
+        let own = self.own_catalog();
+        self.block_users([(table, self.block_for(&own, table, self.spares_lockers(&own, table)))].into()).await?;
         if self.lock_descriptions(vec![table], vec![table]).await? {
             for set in self.complete() {
                 self.txn.catch_up(set).await.map_err(self.fail())?;

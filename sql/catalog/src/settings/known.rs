@@ -189,6 +189,12 @@ pub(super) static KNOWN: &[Known] = &[
         Kind::Fixed,
         "The database's option SEQUENCES when the session began: ordered or per_instance.",
     ),
+    known(
+        "quorate.table_locks",
+        "postgresql",
+        Kind::Word(&["postgresql", "writers"]),
+        "With writers, queries at READ COMMITTED neither wait for DDL nor make it wait.",
+    ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),
     known(

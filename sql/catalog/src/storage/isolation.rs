@@ -127,6 +127,8 @@ pub struct StatementOptions {
     pub locks_tables: bool,
     /// `quorate.row_locks` is `strict`.
     pub strict_locks: bool,
+    /// `quorate.table_locks` is `postgresql`.
+    pub readers_lock: bool,
 }
 
 /// The moment that a statement under way sees; only its transaction can look into it.

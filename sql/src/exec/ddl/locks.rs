@@ -5,27 +5,76 @@
 
 use super::Editor;
 use crate::error::Error;
-use crate::parse::TableName;
 use crate::parse::ddl::{
-    AlterOperation, Change, CommentTarget, PartitionAction, RoutineName, RoutineStatement, TypeName, TypeStatement,
+    AlterOperation, Change, CommentTarget, PartitionAction, RoutineName, RoutineStatement, Rule, TypeName,
+    TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, Owned};
+use crate::parse::{Ddl, TableName};
 use crate::storage::locked_catalog;
+
+/// Whether a statement can change the result of a query or make it fail, and PostgreSQL excludes readers for it.
+fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
+    let concerns_readers = |operation: &AlterOperation| match operation {
+        AlterOperation::AddConstraint(constraint) => !matches!(constraint.rule, Rule::ForeignKey(_)),
+        AlterOperation::Partition(PartitionAction::Detach(_, concurrently)) => !(*concurrently && alone),
+        AlterOperation::Partition(_)
+        | AlterOperation::Inherit(_)
+        | AlterOperation::ValidateConstraint(_)
+        | AlterOperation::SetTriggerState(..)
+        | AlterOperation::Distribute(_) => false,
+        _ => true,
+    };
+    match &ddl.change {
+        Change::AlterTable { operations, .. } => operations.iter().any(concerns_readers),
+        Change::Drop { .. } => !ddl.concurrently,
+        Change::Truncate { .. }
+        | Change::Rename { .. }
+        | Change::SetSchema { .. }
+        | Change::Policy { .. }
+        | Change::DropSchemas { .. } => true,
+        _ => false,
+    }
+}
 
 impl Editor<'_> {
     /// Checks the user's privileges, and locks the statement's targets.
-    pub(super) async fn lock_targets(&mut self, change: &Change) -> Result<(), Error> {
-        let mut locked = Vec::new();
+    pub(super) async fn lock_targets(&mut self, ddl: &Ddl) -> Result<(), Error> {
+        let (change, mut locked) = (&ddl.change, Vec::new());
         // After a wait, a name may mean another object.
         loop {
             self.authorize(change)?;
             let targets = self.targets(change);
             if targets == locked || targets.is_empty() {
+                let exclusive = if excludes_readers(ddl, self.alone) {
+                    self.exclusive_targets(change, targets)
+                } else {
+                    Vec::new()
+                };
+                self.transaction.exclude_readers(&exclusive);
                 return Ok(());
             }
             self.context.catalog = locked_catalog(self.transaction, &targets).await?;
             (self.published, locked) = (self.context.catalog.stamp(), targets);
         }
+    }
+
+    /// Adds the tables that TRUNCATE names to a statement's targets, and the partitions and children of all of them.
+    fn exclusive_targets(&self, change: &Change, mut targets: Vec<u32>) -> Vec<u32> {
+        let catalog = &self.context.catalog;
+        if let Change::Truncate { names, cascade, .. } = change {
+            targets.extend(names.iter().filter_map(|name| self.find_table(name).ok()));
+            let mut visited = 0;
+            while let Some(id) = targets.get(visited).filter(|_| *cascade) {
+                let references = catalog.table_by_id(*id).into_iter().flat_map(|table| &table.references);
+                let children = Vec::from_iter(references.map(|it| it.child).filter(|it| !targets.contains(it)));
+                targets.extend(children);
+                visited += 1;
+            }
+        }
+        let tables = targets.iter().filter_map(|id| catalog.table_by_id(*id));
+        let below = Vec::from_iter(tables.flat_map(|table| catalog.tables_below(table)).map(|table| table.id));
+        [targets, below].concat()
     }
 
     /// The ids of the existing objects that a statement names as its targets.
@@ -46,7 +95,7 @@ impl Editor<'_> {
             }
             Change::AlterTable { name, operations, .. } => {
                 let partition = match &operations[..] {
-                    [AlterOperation::Partition(PartitionAction::Attach(it, _) | PartitionAction::Detach(it))] => {
+                    [AlterOperation::Partition(PartitionAction::Attach(it, _) | PartitionAction::Detach(it, _))] => {
                         Some(it)
                     }
                     [AlterOperation::Inherit(it) | AlterOperation::NoInherit(it)] => Some(it),

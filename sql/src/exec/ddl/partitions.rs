@@ -80,7 +80,7 @@ impl Editor<'_> {
                 self.require_parent_checks(&parent, &child)?;
                 self.attach(parent.id, child.id, bound).await
             }
-            PartitionAction::Detach(partition) => {
+            PartitionAction::Detach(partition, _) => {
                 let (parent, child) = (self.table(self.find_table(name)?), self.table(self.find_table(partition)?));
                 partitioning_of(&parent)?;
                 let references = self.references_through(&parent);

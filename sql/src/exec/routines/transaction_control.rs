@@ -136,9 +136,11 @@ impl Invocation<'_> {
             repeated: false,
             locks_tables: false,
             strict_locks: settings.strict_locks(),
+            readers_lock: settings.readers_lock(),
         });
         outcome?;
         if commits {
+            remembered.coordination.wait_in_place(true);
             context.top_level.settings.commit();
         } else {
             context.top_level.settings.restore(locked(&chain.state).settings.clone());

@@ -18,7 +18,7 @@ use quorate_txn::protocol::TxnId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
+use super::{Block, Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
 use crate::database::state::DatabaseState;
 use crate::store::catalog::table_key;
 
@@ -77,6 +77,16 @@ impl BlockRequest<'_> {
         }
     }
 
+    /// Waits until these users have ended, and lets new ones pass.
+    async fn await_end(&mut self, mut users: Vec<Txn>) {
+        while !users.is_empty() {
+            self.show(&users);
+            let remaining = self.send(Stage::Postponed, &users).await;
+            users.retain(|user| remaining.contains(user));
+        }
+        self.show(&[]);
+    }
+
     /// Returns once a claim has succeeded.
     async fn outlast(&mut self, mut users: Vec<Txn>, yields: bool) {
         let (mut slice, mut since) = (SLICE_FIRST, Instant::now());
@@ -84,11 +94,7 @@ impl BlockRequest<'_> {
             self.show(&users);
             if yields && since.elapsed() >= slice {
                 let earliest = Instant::now() + slice;
-                while !users.is_empty() {
-                    let remaining = self.send(Stage::Postponed, &users).await;
-                    users.retain(|user| remaining.contains(user));
-                    self.show(&users);
-                }
+                self.await_end(std::mem::take(&mut users)).await;
                 tokio::time::sleep_until(earliest).await;
                 (slice, since) = ((slice * 2).min(SLICE_MAX), Instant::now());
             } else {
@@ -164,6 +170,14 @@ impl TableHolder {
         }
         request.holder.granted.append(&mut request.blocks);
         Ok(())
+    }
+
+    /// Waits until the present users of a table have ended, its readers included. Blocks nobody.
+    pub(crate) async fn outlast_users(&mut self, table: u32, timeout: Option<Duration>) -> Result<(), TxnError> {
+        let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
+        let mut request = BlockRequest { holder: self, blocks: [(table, Block::AllAndReaders)].into() };
+        let users = request.send(Stage::Postponed, &[]).await;
+        supervise(&database, txn, wait, Some(table), timeout, request.await_end(users)).await
     }
 
     /// Releases the locks, and waits a moment for that: a client that is told of the end must not meet them again.

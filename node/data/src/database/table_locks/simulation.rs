@@ -10,8 +10,8 @@ use rand::{Rng as _, SeedableRng as _};
 use super::*;
 
 const GATEWAYS: usize = 3;
-const USAGES: [Usage; 4] = [Usage::SharedRows, Usage::ExclusiveRows, Usage::Definition, Usage::Write];
-const BLOCKS: [Block; 3] = [Block::Writes, Block::AllButLockers, Block::All];
+const USAGES: [Usage; 5] = [Usage::Read, Usage::SharedRows, Usage::ExclusiveRows, Usage::Definition, Usage::Write];
+const BLOCKS: [Block; 4] = [Block::Writes, Block::AllButLockers, Block::All, Block::AllAndReaders];
 
 /// A request for a block whose responses are outstanding.
 struct Round {

@@ -147,7 +147,11 @@ impl DatabaseState {
         for (txn, usages, is_granted) in held.chain(report.waits.iter().map(|(txn, wait)| (txn, &wait.usages, false))) {
             // No other usage of a table is taken after `Usage::Write`.
             for (relation, usage) in BTreeMap::from_iter(usages.iter().copied()) {
-                let mode = if usage == Usage::Write { "RowExclusiveLock" } else { "RowShareLock" };
+                let mode = match usage {
+                    Usage::Read => "AccessShareLock",
+                    Usage::SharedRows | Usage::ExclusiveRows | Usage::Definition => "RowShareLock",
+                    Usage::Write => "RowExclusiveLock",
+                };
                 locks.push(HeldTable { transaction: *txn, relation, mode, is_granted });
             }
         }
@@ -158,7 +162,7 @@ impl DatabaseState {
                     let mode = match block {
                         Block::Writes => "ShareLock",
                         Block::AllButLockers | Block::AllButSharers => "ShareRowExclusiveLock",
-                        Block::All => "AccessExclusiveLock",
+                        Block::All | Block::AllAndReaders => "AccessExclusiveLock",
                     };
                     HeldTable { transaction: *txn, relation: *relation, mode, is_granted }
                 }));

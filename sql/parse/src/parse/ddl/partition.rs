@@ -72,8 +72,18 @@ pub enum PartitionAction {
     /// The word ONLY before the table's name. It is the first action, and keeps the others from the partitions.
     Only,
     Attach(TableName, PartitionBound<String>),
-    Detach(TableName),
+    /// With whether CONCURRENTLY was written.
+    Detach(TableName, bool),
     AttachIndex(TableName),
+}
+
+impl super::Change {
+    /// The parent table, if this is DETACH PARTITION CONCURRENTLY.
+    pub fn detaches_concurrently(&self) -> Option<&TableName> {
+        let Self::AlterTable { name, operations, .. } = self else { return None };
+        matches!(operations[..], [.., super::AlterOperation::Partition(PartitionAction::Detach(_, true))])
+            .then_some(name)
+    }
 }
 
 impl Reader<'_> {
@@ -133,9 +143,7 @@ impl Reader<'_> {
             let hint = "DETACH PARTITION is atomic, so none is ever left pending.";
             return Err(Error::unsupported("DETACH PARTITION ... FINALIZE", hint).into());
         }
-        // Detaching reads no rows and blocks no reader, so there is only one way to do it.
-        self.word("CONCURRENTLY");
-        Ok(Some(PartitionAction::Detach(partition)))
+        Ok(Some(PartitionAction::Detach(partition, self.word("CONCURRENTLY"))))
     }
 
     fn partition_bound(&mut self) -> Result<PartitionBound<String>, Stop> {

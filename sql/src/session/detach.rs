@@ -1,0 +1,46 @@
+//! DETACH PARTITION CONCURRENTLY, which commits first and then waits for the readers that the plain form waits for
+//! beforehand. No query queues behind it, and once it returns, no open block has seen the partition in its parent.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::Session;
+use super::prepared::Compiled;
+use super::statement::{End, interrupted};
+use super::streams::Execution;
+use crate::bind::names::find_table;
+use crate::cancel::interruptible;
+use crate::error::Error;
+use crate::parse::TableName;
+use crate::storage::TransactionOptions;
+
+impl Session {
+    /// Runs a statement that detaches a partition from `parent`. With other statements in its transaction, it is the
+    /// plain form.
+    pub(super) async fn detach_concurrently(
+        &mut self,
+        parent: &TableName,
+        compiled: &Arc<Compiled>,
+        end: End,
+    ) -> Result<Execution, Error> {
+        let mut deadline = self.deadline();
+        let execution = self.run_planned(compiled, Vec::new(), end).await?;
+        if self.open.is_some() || !self.settings.view().readers_lock() {
+            return Ok(execution);
+        }
+        let context = self.own_context();
+        let Ok(parent) = find_table(&context.catalog, &context, parent) else { return Ok(execution) };
+        let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
+        let mut transaction = self.database.begin(&options)?;
+        transaction.set_lock_timeout(context.settings.lock_timeout());
+        let mut wait = transaction.outlast_users(parent);
+        let ended = interruptible(&self.cancel, deadline.as_mut(), None, std::pin::Pin::new(&mut wait)).await;
+        drop(wait);
+        transaction.rollback().await;
+        self.transaction_id.store(0, Ordering::Relaxed);
+        match ended.unwrap_or_else(|interrupt| Err(interrupted(interrupt))) {
+            Ok(()) => Ok(execution),
+            Err(error) => Err(error.with_hint("The partition is detached. Only the wait for its readers has ended.")),
+        }
+    }
+}
