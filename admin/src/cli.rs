@@ -335,6 +335,9 @@ pub enum Command {
         /// Default isolation level of its sessions. Default: serializable. Most applications expect readCommitted.
         #[arg(long, value_name = "LEVEL", conflicts_with = "instance", value_parser = ["serializable", "repeatableRead", "readCommitted"])]
         isolation: Option<String>,
+        /// Where new tables start: hash spreads their rows, and auto keeps them in one replica set. Default: hash.
+        #[arg(long, value_name = "MODE", conflicts_with = "instance", value_parser = ["hash", "auto"])]
+        placement: Option<String>,
         /// Retry a failed creation on this instance only: HOST[.INSTANCE].
         #[arg(long, value_name = "INSTANCE", conflicts_with = "replica_sets")]
         instance: Option<String>,
@@ -526,6 +529,16 @@ pub enum Command {
         /// TransID or TxID of the transaction, as shown by xactList.
         transaction: String,
     },
+    /// Propose table distributions from a database's recent transactions.
+    ///
+    /// Prints ALTER TABLE statements, each with its reason and the predicted cost. It changes nothing.
+    DbAdvise {
+        /// Name of the database.
+        database: String,
+        /// Advise for this number of replica sets. Default: the number that the database has.
+        #[arg(long = "replica-sets", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
+        replica_sets: Option<u32>,
+    },
     /// Check that all replicas are identical and that indexes match their tables.
     ///
     /// Hashes every copy of a loaded database at the same log position in each replica set. A copy whose instance is
@@ -567,6 +580,7 @@ impl Command {
                     | Self::MgmtExamine
                     | Self::FailoverLog { .. }
                     | Self::DbDisconnectStatus { .. }
+                    | Self::DbAdvise { .. }
                     | Self::DbList
                     | Self::DbStatus { .. }
                     | Self::XactList { .. }

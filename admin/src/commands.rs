@@ -1,5 +1,6 @@
 //! What each command does: ask, print, and say by the exit code what happened.
 
+mod advice;
 mod backup;
 mod distribution;
 mod export;
@@ -153,12 +154,13 @@ impl Session {
             &Command::GridBalance { start, pause, cancel, bandwidth, wait } => {
                 self.grid_balance(pb::GridBalanceRequest { start, pause, cancel, bandwidth, plan: true }, wait).await
             }
-            Command::DbCreate { database, replica_sets, isolation, instance, wait } => {
+            Command::DbCreate { database, replica_sets, isolation, placement, instance, wait } => {
                 let request = pb::DbCreateRequest {
                     database: database.clone(),
                     replica_sets: *replica_sets,
                     instance: instance.clone(),
                     isolation: isolation.clone(),
+                    auto_placement: placement.as_deref() == Some("auto"),
                 };
                 let send = async |mut client: pb::AdminClient<_>| client.db_create(request.clone()).await;
                 let words = ["creation started", "already exists"];
@@ -248,6 +250,7 @@ impl Session {
                 })?;
                 Ok(Exit::Done)
             }
+            Command::DbAdvise { database, replica_sets } => self.db_advise(database, *replica_sets).await,
             Command::DbVerify { database, orphans: true, delete } => self.db_orphans(database, *delete).await,
             Command::DbVerify { database, .. } => self.db_verify(database).await,
             Command::DbBackup(args) => self.db_backup(args).await,

@@ -47,6 +47,7 @@ pub(crate) mod spill;
 pub(crate) mod statement;
 mod statement_end;
 mod table_owner;
+mod tracing;
 mod triggers;
 mod upsert;
 pub(crate) mod verify;

@@ -23,6 +23,7 @@ pub mod sampling;
 pub mod scratch;
 pub mod sequences;
 
+mod advisor;
 mod temporary;
 
 pub mod exec;

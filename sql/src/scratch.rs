@@ -47,6 +47,11 @@ impl Scratch {
         self.spill_limit.store(bytes, Relaxed);
     }
 
+    /// The bytes that temporary files may still take, which the disk therefore has free.
+    pub(crate) fn free_disk(&self) -> u64 {
+        self.spill_limit.load(Relaxed).saturating_sub(self.spilled())
+    }
+
     pub(crate) fn has_disk(&self) -> bool {
         self.directory.is_some()
     }

@@ -57,6 +57,7 @@ pub const GROUPS: &[Group] = &[
             ("gridEvents", &["--last 100"]),
             ("failoverLog", &["--last 10"]),
             ("dbVerify", &["shop", "shop --orphans"]),
+            ("dbAdvise", &["shop", "shop --replica-sets 12"]),
         ],
     },
     Group {

@@ -330,6 +330,10 @@ impl Port for Group {
         Ok(sets.collect())
     }
 
+    async fn advise(&self, _: &Database, _: Option<std::num::NonZeroU16>) -> Result<Vec<pb::PlacementGroup>, String> {
+        Ok(Vec::new())
+    }
+
     async fn verify_indexes(&self, _database: &Database) -> Result<Vec<pb::IndexVerification>, String> {
         Ok(lock(&self.indexes).clone())
     }

@@ -1,6 +1,7 @@
 //! The work that a gateway does for a database besides its clients' statements: opening it, background tasks, backups,
 //! restores and slot moves.
 
+mod advice;
 pub(crate) mod backup;
 mod creation;
 mod distribution;

@@ -113,7 +113,13 @@ pub fn loaded(instances: u32, k: u32, sets: Option<u32>) -> Model {
     let mut model = grid(instances, k);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: sets, isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: sets,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     all_report(&mut model, Status::Loaded);
     model

@@ -1,4 +1,5 @@
-//! The console: one page, and the two documents that it keeps asking for. `grid` says what is well and what is not; `work` what goes on, and went on.
+//! The console: one page, and the three documents that it polls. `grid` has the health, `work` the present and recent
+//! activity, and `placement` the placement advisor's proposals.
 //!
 //! The instance that serves it asks all others itself, and judges by the model at hand as the active manager would. So it shows a failure at once, that of
 //! the active manager too, and goes on without any majority. It shows no row, and no constant of a statement.
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use quorate_management::model::lifecycle::Target;
 use quorate_management::service::Port as _;
 use quorate_management::service::{LiveView, SILENT, Unreachable, status};
 use quorate_management::service::{failovers, inquiry};
@@ -36,6 +38,8 @@ pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 7;
 
 /// How long an instance may take for it.
 const ANSWER_MAX: Duration = Duration::from_millis(1500);
+/// How long the placement advisor may take for a database.
+const ADVICE_MAX: Duration = Duration::from_secs(3);
 /// Lines of each list.
 const SHOWN: usize = 30;
 
@@ -171,6 +175,19 @@ impl Console {
             }),
             (Err(why), _) | (_, Err(why)) => self.unknown(why),
         }
+    }
+
+    pub(super) async fn placement(&self) -> Value {
+        let model = match self.port.at_hand() {
+            Ok(model) => model,
+            Err(why) => return self.unknown(why),
+        };
+        let open = model.databases.values().filter(|it| it.target == Target::Open && !it.is_hidden());
+        let advice = open.map(async |database| {
+            let groups = tokio::time::timeout(ADVICE_MAX, self.port.advise(database, None)).await;
+            json!({ "name": database.name, "groups": groups.ok().and_then(Result::ok) })
+        });
+        json!({ "as_of_ms": now_ms(), "databases": join_all(advice).await })
     }
 
     pub(super) async fn work(&self) -> Value {

@@ -86,6 +86,7 @@ fn routes(connection: Connection) -> Router {
         .route("/", get(page))
         .route("/console/grid", get(async |State(it): State<Connection>| json(&it.console.grid().await)))
         .route("/console/work", get(async |State(it): State<Connection>| json(&it.console.work().await)))
+        .route("/console/placement", get(async |State(it): State<Connection>| json(&it.console.placement().await)))
         // This guards only the routes above it.
         .route_layer(middleware::from_fn_with_state(connection.clone(), guard))
         .route("/live", get(async || text(StatusCode::OK, "live")))

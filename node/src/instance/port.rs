@@ -1,5 +1,6 @@
 //! What the operators' service needs of this instance, in a grid or not.
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -255,6 +256,11 @@ impl Port for OperatorPort {
             surplus,
         };
         Ok(reports.into_iter().map(told).collect())
+    }
+
+    async fn advise(&self, database: &Database, sets: Option<NonZeroU16>) -> Result<Vec<pb::PlacementGroup>, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        known.placement_advice(sets).await.map_err(|error| error.message.clone())
     }
 
     async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String> {

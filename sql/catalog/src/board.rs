@@ -13,6 +13,7 @@ use futures::task::AtomicWaker;
 use serde::{Deserialize, Serialize};
 
 use crate::cancel::CancelHandle;
+use crate::statistics::traces::{Trace, Tracer, Traces};
 use crate::statistics::{Activity, DatabaseUse, Shown, StatementUse, Statements, TableUse};
 use crate::table_statistics::StatisticsCache;
 
@@ -103,6 +104,8 @@ pub enum Question {
     Tables,
     /// The counters of the database. Release 0.3 does not answer it.
     DatabaseUse,
+    /// The sampled transactions. Needs feature level 4.
+    Traces,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -115,6 +118,7 @@ pub enum Answer {
     Statements(Vec<StatementUse>),
     Tables(BTreeMap<u32, TableUse>),
     DatabaseUse(DatabaseUse),
+    Traces(Vec<Trace>),
 }
 
 /// What a session holds and wants.
@@ -166,6 +170,7 @@ pub struct Board {
     /// The highest version of the catalog that was announced and not looked for yet.
     announced: AtomicU64,
     pub statements: Statements,
+    pub traces: Traces,
     /// The counters of the sessions that have ended.
     ended: Arc<Mutex<Totals>>,
 }
@@ -177,6 +182,7 @@ pub struct Member {
     pub process_id: i32,
     pub user: Arc<str>,
     activity: Mutex<Activity>,
+    pub tracer: Tracer,
     /// The counters of the sessions that have ended.
     ended: Arc<Mutex<Totals>>,
     pub cancel: CancelHandle,
@@ -265,6 +271,7 @@ impl Board {
             process_id,
             user: user.into(),
             activity: Mutex::new(Activity::new()),
+            tracer: Tracer::default(),
             ended: self.ended.clone(),
             cancel: CancelHandle::default(),
             transaction: Arc::default(),
@@ -365,10 +372,12 @@ impl Board {
             Question::Statements => Answer::Statements(self.statements.shown()),
             Question::ResetStatements => {
                 self.statements.reset();
+                self.traces.reset();
                 Answer::Yes
             }
             Question::Tables => Answer::Tables(self.totals().tables),
             Question::DatabaseUse => Answer::DatabaseUse(self.totals().database),
+            Question::Traces => Answer::Traces(self.traces.recent()),
             Question::DefaultsChanged => {
                 let mut defaults = self.defaults();
                 (defaults.read_at, defaults.changes) = (None, defaults.changes + 1);

@@ -2,6 +2,9 @@
 //!
 //! It is in memory alone, and begins anew with the process. Times are measured by the monotonic clock, and become moments when they are asked for.
 
+pub mod advice;
+pub mod traces;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -235,6 +235,10 @@ pub trait Database: Send + Sync {
     fn has_auto_placement(&self) -> bool {
         false
     }
+    /// For each slot, the ordinal of its replica set among those of the database. Only for estimates.
+    fn slot_owners(&self) -> Vec<usize> {
+        vec![0; key::SLOTS.into()]
+    }
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;
 }

@@ -21,6 +21,7 @@ mod information_schema;
 mod markers;
 mod operators;
 mod partitions;
+mod placement_advice;
 mod policies;
 mod procedures;
 mod relations;
@@ -55,6 +56,7 @@ use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
 use crate::settings::View;
+use crate::statistics::advice::PlacementAdvice;
 use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 use crate::storage::Epoch;
 use crate::types::Type;
@@ -146,6 +148,7 @@ pub trait Gateways {
     fn locks(&self) -> Result<Vec<Lock>, Error>;
     fn statements(&self) -> Result<Vec<StatementUse>, Error>;
     fn database_use(&self) -> Result<DatabaseUse, Error>;
+    fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error>;
     /// By the ids of tables and indexes.
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
 }
@@ -259,6 +262,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         activity::TABLES,
         statistics::TABLES,
         database_statistics::TABLES,
+        placement_advice::TABLES,
         time_zones::TABLES,
         roles::TABLES,
         information_schema::TABLES,
@@ -420,6 +424,10 @@ mod tests {
 
         fn database_use(&self) -> Result<DatabaseUse, Error> {
             Ok(DatabaseUse::default())
+        }
+
+        fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error> {
+            Ok(Vec::new())
         }
 
         fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {

@@ -6,6 +6,7 @@ use futures::StreamExt;
 
 use super::Coordination;
 use crate::board::{Answer, Lock, Question};
+use crate::statistics::traces::Trace;
 use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 
 impl Coordination {
@@ -54,6 +55,12 @@ impl Coordination {
             tables.into_iter().for_each(|(table, used)| *all.entry(table).or_default() += used);
         }
         all
+    }
+
+    /// The sampled transactions.
+    pub(crate) async fn traces(&self) -> Vec<Trace> {
+        let answers = self.answers(&Question::Traces).await.into_iter();
+        answers.flat_map(|answer| if let Answer::Traces(traces) = answer { traces } else { Vec::new() }).collect()
     }
 
     pub(crate) async fn database_use(&self) -> DatabaseUse {

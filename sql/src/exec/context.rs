@@ -31,6 +31,7 @@ use crate::parse::{Positions, SetScope, stored};
 use crate::scratch::Scratch;
 use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, Settings, View, check_privilege};
+use crate::statistics::advice::PlacementAdvice;
 use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
 use crate::storage::{Database, repeated};
 use crate::table_statistics::{Purpose, TableStatistics};
@@ -512,6 +513,19 @@ impl virtual_tables::Gateways for StatementContext {
     fn database_use(&self) -> Result<DatabaseUse, Error> {
         self.awaited(Request::DatabaseUse, async |it| Ok(it.remembered.coordination.database_use().await))
             .map(Option::unwrap_or_default)
+    }
+
+    fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error> {
+        let advise = async |it: Self| {
+            crate::advisor::advise(
+                &*it.database,
+                &it.catalog,
+                &it.remembered.coordination,
+                &crate::advisor::Constraints::NONE,
+            )
+            .await
+        };
+        self.awaited(Request::PlacementAdvice, advise).map(Option::unwrap_or_default)
     }
 
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {

@@ -163,7 +163,10 @@ impl Editor<'_> {
     }
 
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
-        if let Some(change) = self.context.catalog.table_by_id(table.id).and_then(|old| old.successor.as_ref()) {
+        let old = self.context.catalog.table_by_id(table.id);
+        if old.is_some_and(|old| self.cancels_move(old)) {
+            table.successor.take_if(|successor| successor.is_automatic());
+        } else if let Some(change) = old.and_then(|old| old.successor.as_ref()) {
             let message =
                 format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)

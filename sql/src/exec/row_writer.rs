@@ -182,6 +182,7 @@ impl RowWriter {
             (_, None) => &mut self.used.deleted,
             _ => &mut self.used.updated,
         } += 1;
+        super::tracing::trace_change(table, before, new, context);
         quorate_budget::check()?;
         if let Some(old) = old {
             context.remembered.cursor_rows.note_change(&old.key);

@@ -307,6 +307,7 @@ impl TableReader {
         let is_whole = access.path.is_full_scan();
         let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };
         run.context.count(&access.table, used);
+        super::tracing::trace_read(access, run);
         // Reads by primary key are the rest of the table's lookups.
         for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_of_rows()) {
             run.context.count_index_scan(&access.table, path.bound.index.id);

@@ -35,6 +35,7 @@ pub(super) enum Request {
     Statements,
     TableUse,
     DatabaseUse,
+    PlacementAdvice,
     IndexBuilds,
     Epochs,
 }

@@ -30,6 +30,15 @@ impl Session {
         let (member, source) = (self.member(), &compiled.parsed.source);
         let sums = compiled.sums.get_or_init(|| self.database.gateways().board().statements.of(&member.user, source));
         member.activity().begin_statement(source.clone(), sums.clone(), is_resumed);
+        member.tracer.begin_statement();
+    }
+
+    /// Decides whether a new transaction is sampled for the placement advisor.
+    pub(super) fn begin_trace(&self) {
+        // Without a process id it is the instance's own.
+        if self.identity.process_id > 0 {
+            self.member().tracer.begin(&self.database.gateways().board().traces);
+        }
     }
 
     /// More rows of a statement that was suspended are asked for.
@@ -59,6 +68,7 @@ impl Session {
     }
 
     pub(super) fn count_transaction(&self, has_committed: bool) {
+        self.member().tracer.end(has_committed, &self.database.gateways().board().traces);
         let counters = &mut self.member().activity().database;
         *if has_committed { &mut counters.commits } else { &mut counters.rollbacks } += 1;
     }

@@ -89,6 +89,7 @@ impl Session {
     /// A new transaction, perhaps in the place of one that has to be repeated.
     pub(super) fn begin(&mut self, age_of: Option<u64>, began: i64) -> Result<Open, Error> {
         self.serial += 1;
+        self.begin_trace();
         self.remembered.forget_transaction();
         self.transaction_id.store(0, Ordering::Relaxed);
         let id = Some(self.transaction_id.clone());

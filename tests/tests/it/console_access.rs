@@ -34,7 +34,7 @@ async fn a_local_reverse_proxy_does_not_publish_the_console() {
     grid.secure().await;
     let roles = "CREATE ROLE quorate_viewer; CREATE ROLE vera LOGIN PASSWORD 'm²' IN ROLE quorate_viewer";
     grid.session(1).batch(roles).await.unwrap();
-    for request in ["GET /", "GET /console/grid", "GET /console/work"] {
+    for request in ["GET /", "GET /console/grid", "GET /console/work", "GET /console/placement"] {
         responds(&address, request, "", 401).await;
         responds(&address, request, &format!("{FORWARDED}{LOGIN}"), 200).await;
     }

@@ -2,15 +2,17 @@
 //! has the statements, and `sql/tests/integrity/races.rs` the moves that are killed.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_proto::admin::DbDistributeReply;
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::Gateways;
+use quorate_tests::wait::eventually;
 
 use crate::distribution::{ALL_KINDS, contents};
 use crate::losses::last_resort;
-use crate::probes::get;
+use crate::probes::{get, get_from_host};
 
 /// A grid whose database has automatic placement, and [`ALL_KINDS`]. Only `parent` and `heap` are at home.
 async fn with_homes(options: Options) -> Grid {
@@ -173,5 +175,114 @@ async fn commits_take_one_phase_at_home_and_two_after_a_table_has_spread() {
         let after = commits().await;
         assert!(after[phases] - before[phases] >= 20 && after[1 - phases] - before[1 - phases] < 10, "{after:?}");
     }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_one_phase() {
+    let mut grid = Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, ..Options::default() }).await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    grid.settled().await;
+    grid.admin().must("dbCreate second -placement auto -wait").await;
+    grid.admin().must("dbOpen second -wait").await;
+    let mut shell = tokio::process::Command::new(quorate_tests::instance::program("quorate"));
+    shell.args(["sql", "-qAt", &format!("postgres://127.0.0.1:{}/second", grid.instance(1).sql_port)]);
+    assert_eq!(shell.args(["-c", "SHOW quorate.placement"]).output().await.unwrap().stdout, b"auto\n");
+
+    let mut sessions = [grid.session(1), grid.session(2)];
+    let tables = |tenant| {
+        format!(
+            "CREATE TABLE a{tenant} (id int PRIMARY KEY) DISTRIBUTE BY HOME (0);
+            CREATE TABLE b{tenant} (id int PRIMARY KEY, a int REFERENCES a{tenant}) DISTRIBUTE BY HOME (0)"
+        )
+    };
+    let work = |tenant, id: usize| {
+        format!("INSERT INTO a{tenant} VALUES ({id}); INSERT INTO b{tenant} VALUES (-{id}, {id}); TABLE b{tenant}")
+    };
+    sessions[0].batch(&format!("{}; {}", tables(0), tables(1))).await.unwrap();
+    assert!(grid.admin().must("dbAdvise demo").await.starts_with("No change is proposed"));
+    // Neither gateway alone has enough traces.
+    for id in 0..110 {
+        sessions[id % 2].batch(&work(id % 2, id)).await.unwrap();
+    }
+    let proposed = "SELECT string_agg(statement, ';') FROM quorate_placement_advice WHERE two_phase_after = 0";
+    let proposed = sessions[1].value(proposed).await.unwrap();
+    assert_eq!(proposed.matches("DISTRIBUTE BY HOME").count(), 2, "{proposed}");
+    let console = get_from_host("localhost", &address, "/console/placement").await.unwrap().1;
+    let shown = [grid.admin().must("dbAdvise demo").await, console];
+    let stranger = "CREATE ROLE ann; SET LOCAL ROLE ann; SELECT 1 / (1 - count(*) / 2) FROM quorate_placement_advice";
+    sessions[0].batch(stranger).await.unwrap();
+    for statement in proposed.split(';') {
+        assert!(shown.iter().all(|text| text.contains(statement)), "{shown:?}");
+        sessions[0].batch(statement).await.unwrap();
+    }
+    assert_eq!(sessions[1].number("SELECT count(*) FROM quorate_placement_advice").await.unwrap(), 0);
+
+    let two_phase = async || {
+        let metrics = get(&address, "/metrics").await.unwrap().1;
+        metrics.lines().find_map(|it| it.strip_prefix("quorate_two_phase_commits_total ")?.parse::<u64>().ok()).unwrap()
+    };
+    let before = two_phase().await;
+    for id in 200..220 {
+        sessions[0].batch(&work(id % 2, id)).await.unwrap();
+    }
+    // Background work commits too, but rarely.
+    assert!(two_phase().await - before < 5);
+    assert_eq!(sessions[1].number("SELECT count(*) FROM (TABLE b0 UNION ALL TABLE b1) b").await.unwrap(), 130);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
+async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
+    let grid = Grid::start_with(Options { instances: 3, managers: Some(1), k: 1, ..Options::default() }).await;
+    let mut admin = grid.session(1);
+    admin.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    let schema = "ALTER DATABASE demo SET default_transaction_isolation = 'read committed';
+        ALTER DATABASE demo SET quorate.placement_moves_period = 1;
+        ALTER DATABASE demo SET quorate.placement_moves_rate = 1;
+        CREATE TABLE shop (id int PRIMARY KEY, sales int); INSERT INTO shop SELECT generate_series(1, 600), 0;
+        CREATE TABLE sale (shop int REFERENCES shop, id int, PRIMARY KEY (shop, id));
+        INSERT INTO sale SELECT 1 + i % 600, -i FROM generate_series(1, 20000) i;
+        CREATE TABLE pinned (id int PRIMARY KEY) DISTRIBUTE BY HOME (0)";
+    admin.batch(schema).await.unwrap();
+    let (sales, is_done) = (Cell::new(0), Cell::new(false));
+    let client = async |gateway: usize| {
+        let mut session = grid.session(gateway);
+        while !is_done.get() {
+            let id = sales.replace(sales.get() + 1);
+            let shop = 1 + id * 7 % 600;
+            let block = format!(
+                "BEGIN; UPDATE shop SET sales = sales + 1 WHERE id = {shop}; INSERT INTO sale VALUES ({shop}, {id});
+                SELECT count(*) FROM sale WHERE shop = {shop}; COMMIT"
+            );
+            session.batch(&block).await.unwrap();
+            if id % 8 == 0 {
+                session.batch(&format!("INSERT INTO pinned VALUES ({id})")).await.unwrap();
+            }
+        }
+    };
+    let becomes = async |query: &str, wanted: &str| {
+        eventually(query, Duration::from_secs(120), async || {
+            let found = grid.session(1).value(query).await?;
+            anyhow::ensure!(found == wanted, "{found}");
+            Ok(())
+        })
+        .await;
+    };
+    let operator = async {
+        let placed = "SELECT string_agg(distribution, ', ' ORDER BY tablename) FROM quorate_tables";
+        becomes("SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
+        assert_eq!(admin.value(placed).await.unwrap(), "HOME, HOME, HOME");
+        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+        becomes("SELECT count(*) FROM pg_stat_progress_create_index WHERE relid = 'sale'::regclass", "1").await;
+        admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
+        becomes(placed, "HOME, HASH (shop), HASH (id)").await;
+        is_done.set(true);
+    };
+    tokio::join!(client(2), client(3), operator);
+    let counted = "SELECT concat(sum(sales), ' ', (SELECT count(*) FROM sale WHERE id >= 0)) FROM shop";
+    assert_eq!(admin.value(counted).await.unwrap(), format!("{0} {0}", sales.get()));
     grid.finish().await;
 }

@@ -10,8 +10,13 @@ use tokio::net::TcpStream;
 
 /// Status and body.
 pub(super) async fn get(address: &str, path: &str) -> anyhow::Result<(u16, String)> {
+    get_from_host("a", address, path).await
+}
+
+/// Without TLS, the console responds only if `host` is `localhost`.
+pub(super) async fn get_from_host(host: &str, address: &str, path: &str) -> anyhow::Result<(u16, String)> {
     let (mut stream, mut answer) = (TcpStream::connect(address).await?, String::new());
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
     stream.read_to_string(&mut answer).await?;
     let (head, body) = answer.split_once("\r\n\r\n").context("no head")?;
     Ok((head[9..12].parse()?, body.to_owned()))

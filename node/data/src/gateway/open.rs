@@ -32,7 +32,8 @@ impl Database {
         let making = tokio::spawn(epochs::keep_creating(inner.clone(), epoch_interval));
         let discarding = tokio::spawn(dropped::keep_discarding(inner.clone(), !epoch_interval.is_zero()));
         let sampling = tokio::spawn(statistics::keep_sampling(inner.clone()));
-        let tasks = [building, making, discarding, sampling].map(AbortOnDropHandle::new).into();
+        let placing = tokio::spawn(super::advice::keep_placing(inner.clone()));
+        let tasks = [building, making, discarding, sampling, placing].map(AbortOnDropHandle::new).into();
         Self::with_tasks(inner, tasks)
     }
 }

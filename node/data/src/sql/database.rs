@@ -34,7 +34,7 @@ const OWN_WORK_MEMORY: usize = 64 << 20;
 pub struct Database {
     pub(crate) inner: Arc<DatabaseState>,
     access: Access,
-    /// Background tasks: epochs, stalled index builds, removal of dropped rows, and sampling.
+    /// Background tasks: epochs, stalled index builds, removal of dropped rows, sampling, and automatic table moves.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -158,6 +158,14 @@ impl storage::Database for Database {
 
     async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
         self.inner.roles.change(change).await
+    }
+
+    fn slot_owners(&self) -> Vec<usize> {
+        let mut owners = vec![0; quorate_sql::key::SLOTS.into()];
+        for (ordinal, (_, slots)) in self.inner.known().sets.iter().enumerate() {
+            slots.iter().for_each(|slot| owners[usize::from(*slot)] = ordinal);
+        }
+        owners
     }
 
     fn has_auto_placement(&self) -> bool {

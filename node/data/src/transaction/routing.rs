@@ -6,7 +6,6 @@
 mod batch;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,9 +51,6 @@ impl SessionTransaction {
 
     /// The set of a home that the running statement uses. A read elsewhere would add a participant to the commit.
     fn home_in_use(&self) -> Option<SetId> {
-        if !self.database.has_auto_placement.load(Ordering::Relaxed) {
-            return None;
-        }
         let in_view = self.weak.iter().flat_map(|weak| weak.read_view.used.iter());
         let slot = self.pending.iter().chain(in_view).find_map(|id| self.known.catalog.table_by_id(*id)?.home)?;
         (!self.known.map.closed.contains(&slot)).then(|| self.known.map.owner(slot))

@@ -51,11 +51,12 @@ impl Model {
             }
             Command::InstanceSupervisor { instance, address, .. } => self.instance_supervisor(*instance, address, at),
             Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
-            Command::CreateDatabase { name, replica_sets, isolation, .. } => {
+            Command::CreateDatabase { name, replica_sets, isolation, auto_placement, .. } => {
                 if isolation.is_some() {
                     require("An isolation level for a database", Feature::IsolationLevels.level(), self.level)?;
                 }
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
+                self.database_mut(number).options.has_auto_placement = *auto_placement;
                 self.database_mut(number).isolation = *isolation;
                 self.database_mut(number).options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
                 self.database_mut(number).options.has_ordered_sequences =

@@ -92,6 +92,9 @@ pub enum Command {
         /// The level that its sessions begin with.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         isolation: Option<crate::model::Isolation>,
+        /// See [`Options::has_auto_placement`](crate::model::options::Options::has_auto_placement).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        auto_placement: bool,
         /// Proposer's time.
         at_ms: Millis,
     },
@@ -361,6 +364,7 @@ impl Command {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
             Self::GridBackup { .. } => Feature::ContinuousGridBackups.level(),
+            Self::CreateDatabase { auto_placement: true, .. } => Feature::HomePlacement.level(),
             Self::Databases { .. } => Feature::SqlDatabases.level(),
             Self::Topology { .. }
             | Self::Distribute { .. }

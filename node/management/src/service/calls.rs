@@ -1,5 +1,6 @@
 //! Each call of the contract: what it proposes or asks, and how it is forwarded.
 
+use quorate_levels::Feature;
 use quorate_proto::admin::{self as pb, AdminClient};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status as GrpcStatus};
@@ -11,6 +12,7 @@ use super::live::LiveView;
 use super::port::{Port, PortError};
 use super::refusal::refusal;
 use super::{inquiry, status, upgrade, verification, versions};
+use crate::commands::validation::require;
 use crate::commands::{Command, Refused, distribution, durability};
 use crate::model::Model;
 use crate::model::disconnect::DisconnectMode;
@@ -208,7 +210,8 @@ impl<P: Port> pb::Admin for AdminService<P> {
         &self,
         request: Request<pb::DbCreateRequest>,
     ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
-        let pb::DbCreateRequest { database, replica_sets, instance, isolation } = request.get_ref().clone();
+        let pb::DbCreateRequest { database, replica_sets, instance, isolation, auto_placement } =
+            request.get_ref().clone();
         let isolation = match isolation.as_deref() {
             None | Some("serializable") => None,
             Some("repeatableRead") => Some(crate::model::Isolation::RepeatableRead),
@@ -220,11 +223,18 @@ impl<P: Port> pb::Admin for AdminService<P> {
             }
         };
         let command = |at_ms| match &instance {
-            None => Command::CreateDatabase { name: database.clone(), replica_sets, isolation, at_ms },
+            None => Command::CreateDatabase { name: database.clone(), replica_sets, isolation, auto_placement, at_ms },
             Some(instance) => Command::CreateElements { name: database.clone(), instance: instance.clone(), at_ms },
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_create(request).await };
-        self.change(request, (database.clone(), instance.clone()), command, there).await
+        // Before it is proposed, since an older manager would ignore the option and create the database.
+        let allowed = || async {
+            if auto_placement {
+                require("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
+            }
+            Ok(())
+        };
+        self.change_if(request, (database.clone(), instance.clone()), allowed, command, there).await
     }
 
     async fn db_load(&self, request: Request<pb::DbLoadRequest>) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
@@ -462,6 +472,24 @@ impl<P: Port> pb::Admin for AdminService<P> {
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_orphans(request).await };
         self.inquire(&request, here, there).await.map_err(forwarded_change)
+    }
+
+    async fn db_advise(
+        &self,
+        request: Request<pb::DbAdviseRequest>,
+    ) -> Result<Response<pb::DbAdviseReply>, GrpcStatus> {
+        let pb::DbAdviseRequest { database: name, replica_sets } = request.get_ref().clone();
+        if replica_sets.is_some_and(|sets| !(1..=crate::model::SLOTS).contains(&(sets as usize))) {
+            return Err(GrpcStatus::invalid_argument("the number of replica sets must be from 1 to 4096"));
+        }
+        let sets = replica_sets.and_then(|sets| std::num::NonZeroU16::new(sets.try_into().ok()?));
+        let here = || async {
+            let model = self.port.read().await?;
+            let groups = self.port.advise(loaded(&model, &name)?, sets).await.map_err(PortError::Failed)?;
+            Ok(pb::DbAdviseReply { database: name.clone(), as_of_ms: self.port.now_ms(), groups })
+        };
+        let there = |mut client: AdminClient<Channel>, request| async move { client.db_advise(request).await };
+        self.inquire(&request, here, there).await
     }
 
     async fn db_verify(

@@ -131,6 +131,7 @@ guarded! {
     db_destroy(DbDestroyRequest) -> DbChangeReply, |_| false;
     db_status(DbStatusRequest) -> DbStatusReply, |_| true;
     db_verify(DbVerifyRequest) -> DbVerifyReply, |_| false;
+    db_advise(DbAdviseRequest) -> DbAdviseReply, |_| true;
     db_orphans(DbOrphansRequest) -> DbOrphansReply, |_| false;
     db_distribute(DbDistributeRequest) -> DbDistributeReply, |request| {
         *request == pb::DbDistributeRequest { database: request.database.clone(), ..Default::default() }

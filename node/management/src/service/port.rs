@@ -1,6 +1,7 @@
 //! The traits through which the service reaches the Raft group, other instances and backup locations.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use quorate_proto::admin as pb;
@@ -116,6 +117,13 @@ pub trait Port: BackupPort + Send + Sync + 'static {
         &self,
         database: &Database,
     ) -> impl Future<Output = Result<Vec<pb::IndexVerification>, String>> + Send;
+
+    /// The placement advisor's proposals, for the database's replica sets or for this number of them.
+    fn advise(
+        &self,
+        database: &Database,
+        sets: Option<NonZeroU16>,
+    ) -> impl Future<Output = Result<Vec<pb::PlacementGroup>, String>> + Send;
 
     /// The child rows without parents, by foreign key; they are deleted on request.
     fn orphans(

@@ -1,7 +1,7 @@
 // Keeps asking its instance, and changes of the page only what differs, so that focus and selection stay. Whatever the grid says is set as text.
 "use strict";
 
-const GRID_EVERY_MS = 300, WORK_EVERY_MS = 2000, ANSWER_MAX_MS = 4000, HOUR_MS = 3600e3;
+const GRID_EVERY_MS = 300, WORK_EVERY_MS = 2000, PLACEMENT_EVERY_MS = 60e3, ANSWER_MAX_MS = 4000, HOUR_MS = 3600e3;
 let paused = false, lastGrid = null;
 
 function make(name, attributes, ...children) {
@@ -134,6 +134,20 @@ function showWork({ unknown, as_of_ms: now, instances, open, transactions, failo
   show("events", table(["Time", "Event"], (events ?? []).slice(0, 15).map(it => [moment(it.at_ms), it.text]), "No management instance answers."));
 }
 
+function showPlacement({ unknown, databases }) {
+  if (unknown) return;
+  const groupRow = name => ({ now, after, changes }) => {
+    const both = (key, format) => `${format(now[key])} → ${format(after[key])}`;
+    return [name, both("requests", rounded), both("two_phase", percent), both("busiest_set", percent),
+      changes.map(it => [command(`${it.statement};`), faint(it.reason)])];
+  };
+  const rows = databases.flatMap(it => (it.groups ?? []).map(groupRow(it.name)));
+  const headings = ["Database", "#Requests", "#Two-phase", "#Busiest set", "Changes"];
+  const late = databases.filter(it => !it.groups).map(it => command(`quorate-admin dbAdvise ${it.name}`));
+  show("placement", table(headings, rows, "No change is proposed."),
+    late.length ? [faint("The advisor did not finish for these databases:"), late] : []);
+}
+
 function showSilence(error) {
   const own = lastGrid?.own ?? "This instance";
   const link = it => {
@@ -172,3 +186,4 @@ document.addEventListener("click", ({ target }) => {
 const setStale = is => document.body.classList.toggle("stale", is);
 keepAsking("console/grid", GRID_EVERY_MS, grid => { setStale(false); showGrid(grid); }, error => { setStale(true); showSilence(error); });
 keepAsking("console/work", WORK_EVERY_MS, showWork, () => {});
+keepAsking("console/placement", PLACEMENT_EVERY_MS, showPlacement, () => {});

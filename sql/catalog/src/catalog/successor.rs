@@ -18,6 +18,8 @@ pub struct NewPlacement {
     pub distribution: Distribution,
     pub home: Option<u16>,
     pub is_pinned: bool,
+    /// The advisor has begun the move, so any DDL on the table cancels it.
+    pub is_automatic: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,10 +42,15 @@ pub struct Successor {
 
 impl Successor {
     /// The successor of a table that is to become `new`, which differs only in its placement and its storage ids.
-    pub fn moving_to(new: Table, semantics: Semantics) -> Successor {
+    pub fn moving_to(new: Table, semantics: Semantics, is_automatic: bool) -> Successor {
         let Table { storage_id, indexes, distribution, home, is_pinned, .. } = new;
-        let placement = Some(NewPlacement { distribution, home, is_pinned });
+        let placement = Some(NewPlacement { distribution, home, is_pinned, is_automatic });
         Successor { storage_id, column: 0, ty: Type::Bool, using: String::new(), indexes, semantics, placement }
+    }
+
+    /// See [`NewPlacement::is_automatic`].
+    pub fn is_automatic(&self) -> bool {
+        self.placement.as_ref().is_some_and(|placement| placement.is_automatic)
     }
 
     /// Names the change in messages.
@@ -56,7 +63,7 @@ impl Successor {
         let mut table =
             Table { storage_id: self.storage_id, indexes: self.indexes.clone(), successor: None, ..old.clone() };
         table.columns.iter_mut().for_each(|column| column.missing = None);
-        if let Some(NewPlacement { distribution, home, is_pinned }) = self.placement.clone() {
+        if let Some(NewPlacement { distribution, home, is_pinned, .. }) = self.placement.clone() {
             return Table { distribution, home, is_pinned, ..table };
         }
         table.columns[self.column].ty = self.ty.clone();

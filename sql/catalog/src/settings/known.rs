@@ -160,6 +160,24 @@ pub(super) static KNOWN: &[Known] = &[
         "The database's option PLACEMENT when the session began: hash or auto.",
     ),
     known(
+        "quorate.placement_moves",
+        "off",
+        Kind::Word(&["off", "on", "duplicate"]),
+        "Set for a database with PLACEMENT auto, it makes the placement advisor move tables by itself.",
+    ),
+    known(
+        "quorate.placement_moves_period",
+        "300",
+        Kind::Int(1, 86_400),
+        "The seconds between two reviews of a database's placement.",
+    ),
+    known(
+        "quorate.placement_moves_rate",
+        "1000",
+        Kind::Int(1, 1_000_000_000),
+        "The transactions per second below which no table of a database moves by itself.",
+    ),
+    known(
         "quorate.work_memory",
         "0",
         Kind::Kilobytes,

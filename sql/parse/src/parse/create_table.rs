@@ -244,6 +244,17 @@ impl Reader<'_> {
             let key = self.sees_parenthesis().then(|| self.in_parentheses(Self::identifier)).transpose()?;
             return Ok(Some(DistributeBy::Reference(key)));
         }
+        if self.word("HOME") {
+            let slot = self.in_parentheses(|reader| {
+                let Token::Number(digits, _) = &reader.parser.peek_token_ref().token else {
+                    return reader.unexpected();
+                };
+                let Ok(slot) = digits.parse() else { return reader.unexpected() };
+                reader.parser.advance_token();
+                Ok(slot)
+            })?;
+            return Ok(Some(DistributeBy::Home(slot)));
+        }
         self.expect_word("HASH")?;
         Ok(Some(DistributeBy::Hash(self.names_in_parentheses()?)))
     }

@@ -256,6 +256,8 @@ pub enum DistributeBy {
     /// Beside the rows that a foreign key refers to: the one named, or the only one.
     Reference(Option<String>),
     Duplicate,
+    /// Whole in this slot, which may be out of range.
+    Home(u32),
 }
 
 #[derive(Clone, Debug)]

@@ -33,7 +33,7 @@ pub(crate) const LIST_LENGTH_MAX: f64 = 3.0;
 pub struct IndexPath {
     pub bound: BoundIndex,
     /// Values of the first parts; `None` for IS NULL.
-    pub(crate) equal: Vec<Option<KeyValues>>,
+    pub equal: Vec<Option<KeyValues>>,
     /// For the next part, each with whether it is inclusive.
     pub(crate) lower: Option<(Expr, bool)>,
     pub(crate) upper: Option<(Expr, bool)>,

@@ -309,7 +309,8 @@ system_table! {
         "storage_id" "oid" = Value::Oid(table.storage_id);
         "primary_key" "text" = table.primary_key.as_ref().map(|_| names(table, &table.declared_key()));
         "distribution" "text" = match &table.distribution {
-            _ if table.home.is_some() => "HOME".to_owned(),
+            _ if table.home == Some(crate::catalog::HOME_SLOT) => "HOME".to_owned(),
+            _ if table.home.is_some() => format!("HOME ({})", table.home.unwrap_or_default()),
             Distribution::Hash(columns) => format!("HASH ({})", names(table, columns)),
             Distribution::RowId => "ROW".to_owned(),
             Distribution::Duplicate => "DUPLICATE".to_owned(),

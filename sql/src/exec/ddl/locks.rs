@@ -46,12 +46,9 @@ impl Editor<'_> {
             self.authorize(change)?;
             let targets = self.targets(change);
             if targets == locked || targets.is_empty() {
-                let exclusive = if excludes_readers(ddl, self.alone) {
-                    self.exclusive_targets(change, targets)
-                } else {
-                    Vec::new()
-                };
-                self.transaction.exclude_readers(&exclusive);
+                let affected = self.affected_tables(change, targets);
+                self.transaction.exclude_readers(if excludes_readers(ddl, self.alone) { &affected } else { &[] });
+                self.cancel_moves(&affected)?;
                 return Ok(());
             }
             self.context.catalog = locked_catalog(self.transaction, &targets).await?;
@@ -60,7 +57,7 @@ impl Editor<'_> {
     }
 
     /// Adds the tables that TRUNCATE names to a statement's targets, and the partitions and children of all of them.
-    fn exclusive_targets(&self, change: &Change, mut targets: Vec<u32>) -> Vec<u32> {
+    fn affected_tables(&self, change: &Change, mut targets: Vec<u32>) -> Vec<u32> {
         let catalog = &self.context.catalog;
         if let Change::Truncate { names, cascade, .. } = change {
             targets.extend(names.iter().filter_map(|name| self.find_table(name).ok()));

@@ -6,8 +6,8 @@
 use quorate_levels::Feature;
 
 use super::Editor;
-use crate::catalog::{Distribution, HOME_SLOT, Sequence, Successor, Table};
-use crate::error::Error;
+use crate::catalog::{Distribution, HOME_SLOT, SLOTS, Sequence, Successor, Table};
+use crate::error::{Error, SqlState};
 use crate::parse::ddl::DistributeBy;
 use crate::storage::Placement;
 use crate::storage::system_rows::SystemRow;
@@ -21,6 +21,33 @@ impl Editor<'_> {
     /// The home of a table that has no DISTRIBUTE clause. Temporary tables are in no replica set.
     pub(super) fn default_home(&self, table: &Table) -> Option<u16> {
         (self.context.database.has_auto_placement() && !table.is_temporary()).then_some(HOME_SLOT)
+    }
+
+    /// Whether the statement follows the advisor. No other session without a process id changes a distribution.
+    fn is_automatic(&self) -> bool {
+        self.context.identity.process_id == 0
+    }
+
+    /// Whether a table is in an automatic move that this statement cancels, rather than fail with 55006.
+    pub(super) fn cancels_move(&self, table: &Table) -> bool {
+        table.successor.as_ref().is_some_and(Successor::is_automatic) && !self.is_automatic()
+    }
+
+    /// Cancels the automatic moves of these tables, before a statement can write their shadow rows.
+    pub(super) fn cancel_moves(&mut self, ids: &[u32]) -> Result<(), Error> {
+        let catalog = self.catalog();
+        let tables = ids.iter().filter_map(|id| catalog.table_by_id(*id));
+        let moving = Vec::from_iter(tables.filter(|table| self.cancels_move(table)));
+        moving.into_iter().try_for_each(|table| self.edit(table.id, |_| {}))
+    }
+
+    /// The home that DISTRIBUTE BY HOME gives a table.
+    pub(super) fn chosen_home(&self, table: &Table, slot: u32) -> Result<Option<u16>, Error> {
+        self.require_level(Feature::HomePlacement.level(), "DISTRIBUTE BY HOME")?;
+        let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOTS).ok_or_else(|| {
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("the slot of a home must be below {SLOTS}"))
+        })?;
+        Ok((!table.is_temporary()).then_some(slot))
     }
 
     /// Gives a table the distribution that a user has chosen.
@@ -45,6 +72,10 @@ impl Editor<'_> {
         let (old, mut new) = (self.table(id), self.table(id));
         match by {
             None => (new.distribution, new.home, new.is_pinned) = (by_key(&old), self.default_home(&old), false),
+            Some(DistributeBy::Home(slot)) => {
+                self.pin(&mut new, by_key(&old));
+                new.home = self.chosen_home(&old, *slot)?;
+            }
             Some(DistributeBy::Duplicate) => self.pin(&mut new, Distribution::Duplicate),
             Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin(&mut new, by_key(&old)),
             Some(DistributeBy::Hash(names)) => self.pin(&mut new, Distribution::Hash(old.distribution_columns(names)?)),
@@ -53,6 +84,13 @@ impl Editor<'_> {
                     "Use DISTRIBUTE BY HASH with the columns of the foreign key, if the key of the rows has them.";
                 return Err(Error::unsupported("ALTER TABLE with DISTRIBUTE BY REFERENCE", hint));
             }
+        }
+        if self.is_automatic() {
+            // A user may have pinned it since the advisor chose it.
+            if old.is_pinned {
+                return Ok(());
+            }
+            new.is_pinned = false;
         }
         let rows_stay = new.home == old.home && (new.home.is_some() || new.distribution == old.distribution);
         if rows_stay || old.is_partitioned() {
@@ -64,7 +102,7 @@ impl Editor<'_> {
         }
         self.renew_storage(&mut new).await?;
         new.indexes.iter_mut().for_each(|index| index.building = true);
-        let (storage_id, successor) = (new.storage_id, Successor::moving_to(new, self.semantics));
+        let (storage_id, successor) = (new.storage_id, Successor::moving_to(new, self.semantics, self.is_automatic()));
         self.edit(id, |table| table.successor = Some(successor))?;
         self.begin_build(id, storage_id).await
     }

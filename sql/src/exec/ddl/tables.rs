@@ -93,6 +93,10 @@ impl Editor<'_> {
                 return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a partitioned table or a partition", hint));
             }
             Some(DistributeBy::Duplicate) => Distribution::Duplicate,
+            Some(DistributeBy::Home(slot)) => {
+                home = self.chosen_home(&table, *slot)?;
+                table.distribution.clone()
+            }
             Some(DistributeBy::Hash(columns)) => Distribution::Hash(table.distribution_columns(columns)?),
             Some(DistributeBy::Reference(name)) => {
                 let columns;

@@ -147,6 +147,7 @@ impl Editor<'_> {
         match &create.distribute_by {
             None if create.is_materialized => table.home = self.default_home(&table),
             None => {}
+            Some(DistributeBy::Home(slot)) => table.home = self.chosen_home(&table, *slot)?,
             Some(DistributeBy::Duplicate) => self.pin(&mut table, Distribution::Duplicate),
             // Only key columns can be hashed, and this statement has no other way to declare a key.
             Some(DistributeBy::Hash(columns)) => {

@@ -69,7 +69,13 @@ mod tests {
             for name in ["a", "b"] {
                 accept(
                     model,
-                    Command::CreateDatabase { name: name.into(), replica_sets: Some(3), isolation: None, at_ms: THEN },
+                    Command::CreateDatabase {
+                        name: name.into(),
+                        replica_sets: Some(3),
+                        isolation: None,
+                        auto_placement: false,
+                        at_ms: THEN,
+                    },
                 );
             }
         }

@@ -18,7 +18,7 @@ fn text(model: &mut Model, command: Command) -> String {
 }
 
 fn create(name: &str, replica_sets: Option<u32>) -> Command {
-    Command::CreateDatabase { name: name.to_owned(), replica_sets, isolation: None, at_ms: THEN }
+    Command::CreateDatabase { name: name.to_owned(), replica_sets, isolation: None, auto_placement: false, at_ms: THEN }
 }
 
 fn load() -> Command {
@@ -416,7 +416,13 @@ fn the_name_of_a_destroyed_database_does_not_wait_for_an_instance_that_is_gone()
     all_report(&mut model, Status::Unloaded);
     instance_down(&mut model, 3);
     accept(&mut model, Command::DestroyDatabase { name: "demo".into(), at_ms: THEN });
-    let again = Command::CreateDatabase { name: "demo".into(), replica_sets: None, isolation: None, at_ms: THEN };
+    let again = Command::CreateDatabase {
+        name: "demo".into(),
+        replica_sets: None,
+        isolation: None,
+        auto_placement: false,
+        at_ms: THEN,
+    };
     for instance in [1, 2] {
         assert_eq!(model.apply(&again), Err(Refused::BeingDestroyed("demo".into())));
         report(&mut model, instance, &[(instance.into(), Status::Destroyed, "")]);

@@ -31,7 +31,16 @@ fn secure(model: &mut Model, password: &str) {
 fn lost() -> Model {
     let mut model = empty();
     for (name, isolation) in [("shop", Some(Isolation::ReadCommitted)), ("crm", None)] {
-        accept(&mut model, Command::CreateDatabase { name: name.into(), replica_sets: None, isolation, at_ms: THEN });
+        accept(
+            &mut model,
+            Command::CreateDatabase {
+                name: name.into(),
+                replica_sets: None,
+                isolation,
+                auto_placement: false,
+                at_ms: THEN,
+            },
+        );
     }
     model.database_mut(1).options.connection_limit = Some(7);
     secure(&mut model, "hush-root");
@@ -106,7 +115,16 @@ fn renamed_dropped_and_unsaved_databases_are_told_apart() {
     ] {
         accept(&mut old, Command::Databases { change, at_ms: THEN });
     }
-    accept(&mut old, Command::CreateDatabase { name: "crm".into(), replica_sets: None, isolation: None, at_ms: THEN });
+    accept(
+        &mut old,
+        Command::CreateDatabase {
+            name: "crm".into(),
+            replica_sets: None,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
+    );
     renamed.description = back_up(&old, "store", true).description;
     let plan = restore(&mut new, &[dropped, renamed]).unwrap();
     assert_eq!(Vec::from_iter(new.databases.values().map(|database| &*database.name)), ["store"]);

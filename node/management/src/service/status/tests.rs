@@ -49,7 +49,13 @@ fn the_life_of_a_database_in_one_line_a_step() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: Some(2),
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     let mut story = vec![line(&model)];
     let mut step = |model: &mut Model, status| {
@@ -154,7 +160,13 @@ fn what_goes_on_by_itself_is_called_by_its_name() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: Some(2),
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     let told = |model: &Model| {
         let status = seen(model);
@@ -189,7 +201,13 @@ fn an_element_that_cannot_be_created_waits_for_its_instance() {
     instance_down(&mut model, 3);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(1), isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: Some(1),
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: THEN }));
     for instance in 1..=2 {
@@ -321,7 +339,13 @@ fn every_database_is_listed_by_name() {
     let mut model = loaded(3, 3, None);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "alpha".to_owned(), replica_sets: None, isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "alpha".to_owned(),
+            replica_sets: None,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     let names: Vec<String> =
         all_statuses(&model, &live(&model)).expect("a grid").into_iter().map(|status| status.name).collect();

@@ -360,18 +360,21 @@ fn read_home(slot: Option<u32>) -> Result<Option<u16>, Error> {
     slot.map(u16::try_from).transpose().map_err(|_| damaged("the home is no slot"))
 }
 
-fn placement_message(NewPlacement { distribution, home, is_pinned }: &NewPlacement) -> messages::Placement {
+fn placement_message(placement: &NewPlacement) -> messages::Placement {
+    let NewPlacement { distribution, home, is_pinned, is_automatic } = placement;
     messages::Placement {
         hash_columns: if let Distribution::Hash(columns) = distribution { narrow_all(columns) } else { Vec::new() },
         is_duplicated: *distribution == Distribution::Duplicate,
         home: home.map(u32::from),
         is_pinned: *is_pinned,
+        is_automatic: *is_automatic,
     }
 }
 
 fn read_placement(stored: messages::Placement) -> Result<NewPlacement, Error> {
     let distribution = read_distribution(&stored.hash_columns, stored.is_duplicated);
-    Ok(NewPlacement { distribution, home: read_home(stored.home)?, is_pinned: stored.is_pinned })
+    let messages::Placement { home, is_pinned, is_automatic, .. } = stored;
+    Ok(NewPlacement { distribution, home: read_home(home)?, is_pinned, is_automatic })
 }
 
 fn index_message(index: &Index) -> messages::Index {

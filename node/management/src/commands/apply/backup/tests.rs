@@ -155,8 +155,13 @@ fn a_later_database_is_backed_up_at_level_4_and_reported_below_it() {
         let command = Command::GridBackup { location: "/a".into(), request: Some(request.clone()), at_ms: THEN };
         assert_eq!(model.apply(&Command::decode(&command.encode()).unwrap()).is_ok(), level == 4);
         change(&mut model, "demo", Change::Start(request)).unwrap();
-        let create =
-            Command::CreateDatabase { name: "late".into(), replica_sets: None, isolation: None, at_ms: THEN + 1 };
+        let create = Command::CreateDatabase {
+            name: "late".into(),
+            replica_sets: None,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN + 1,
+        };
         model.apply(&create).unwrap();
         let late = model.database("late").unwrap();
         let counts = (late.backups.jobs.len(), model.backup_warnings(late).len());

@@ -97,7 +97,13 @@ fn an_element_that_was_never_made_is_made_after_the_return() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(2), isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: Some(2),
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     report(&mut model, 1, &[(1, Status::Creating, "")]);
     instance_down(&mut model, 1);
@@ -199,7 +205,13 @@ fn every_step_is_an_event() {
     let mut model = grid(1, 1);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: None, isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: None,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     report(&mut model, 1, &[(1, Status::Loaded, "ready")]);
     let events: Vec<&str> = model.events.iter().rev().take(3).map(|event| event.text.as_str()).collect();
@@ -255,7 +267,13 @@ fn an_element_that_was_never_made_need_not_be_made_to_be_unloaded() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".to_owned(), replica_sets: Some(1), isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".to_owned(),
+            replica_sets: Some(1),
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     // One has not begun, one has and its instance returns without it, one was loaded.
     report(&mut model, 2, &[(2, Status::Creating, "")]);

@@ -43,7 +43,13 @@ fn t64_no_plan_puts_two_copies_on_one_host_or_into_one_group() {
     join(&mut model, InstanceSpec { data_space_group: Some(2), ..spec(5) });
     delete(&mut model, 3);
     assert!(simulate(&model).unwrap().obstacle.unwrap().contains("needs one more running data instance"));
-    let other = Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN };
+    let other = Command::CreateDatabase {
+        name: "other".into(),
+        replica_sets: None,
+        isolation: None,
+        auto_placement: false,
+        at_ms: THEN,
+    };
     assert_eq!(model.apply(&other).unwrap_err().number(), 7);
     join(&mut model, spec(6));
     let steps = [
@@ -64,7 +70,13 @@ fn a_fourth_and_a_fifth_host_get_their_share_with_the_fewest_moves() {
     }
     accept(
         &mut model,
-        Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "other".into(),
+            replica_sets: None,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     assert!((1..=5).all(|instance| model.elements_of(2).filter(|element| element.instance == instance).count() == 3));
 }
@@ -147,7 +159,13 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
     assert!(simulate(&model).unwrap().steps.is_empty());
     accept(
         &mut model,
-        Command::CreateDatabase { name: "other".into(), replica_sets: None, isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "other".into(),
+            replica_sets: None,
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
 }
 
@@ -187,7 +205,13 @@ fn two_copies_and_a_witness() -> Model {
     model.grid.as_mut().unwrap().k = 2;
     accept(
         &mut model,
-        Command::CreateDatabase { name: "demo".into(), replica_sets: Some(1), isolation: None, at_ms: THEN },
+        Command::CreateDatabase {
+            name: "demo".into(),
+            replica_sets: Some(1),
+            isolation: None,
+            auto_placement: false,
+            at_ms: THEN,
+        },
     );
     testing::all_report(&mut model, Status::Loaded);
     model

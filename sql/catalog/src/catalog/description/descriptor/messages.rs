@@ -332,6 +332,8 @@ pub(super) struct Placement {
     pub home: Option<u32>,
     #[prost(bool, tag = "4")]
     pub is_pinned: bool,
+    #[prost(bool, tag = "5")]
+    pub is_automatic: bool,
 }
 
 /// An online change of a column type or of the placement.

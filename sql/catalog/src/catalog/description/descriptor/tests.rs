@@ -248,8 +248,10 @@ fn a_table_with_a_home_or_on_the_move_has_a_row_kind_that_earlier_releases_refus
     let hashed = Table { is_pinned: true, ..table(1000, "t") };
     let at_home = Table { home: Some(4095), ..table(1000, "t") };
     let duplicated = Table { distribution: Distribution::Duplicate, ..hashed.clone() };
-    let moving =
-        |to: &Table| Table { successor: Some(Successor::moving_to(to.clone(), Default::default())), ..hashed.clone() };
+    let moving = |to: &Table| Table {
+        successor: Some(Successor::moving_to(to.clone(), Default::default(), true)),
+        ..hashed.clone()
+    };
     assert_eq!(Description::Table(hashed.clone()).encode(4)[0], DESCRIPTOR);
     for table in [moving(&at_home), moving(&hashed), moving(&duplicated), at_home] {
         let object = Description::Table(table);

@@ -1,0 +1,40 @@
+//! `dbAdvise` and its screen.
+
+use quorate_proto::admin as pb;
+
+use super::{Session, VERIFY_LIMIT};
+use crate::Exit;
+use crate::client::{Failure, Kind};
+use crate::table::{self, number, text};
+
+impl Session {
+    pub(super) async fn db_advise(&self, database: &str, replica_sets: Option<u32>) -> Result<Exit, Failure> {
+        let request = pb::DbAdviseRequest { database: database.to_owned(), replica_sets };
+        let send = async |mut client: pb::AdminClient<_>| client.db_advise(request.clone()).await;
+        let reply = self.grid.call(Kind::Question, VERIFY_LIMIT, send).await?;
+        self.print(&reply, || screen(&reply)).map(|()| Exit::Done)
+    }
+}
+
+fn screen(reply: &pb::DbAdviseReply) -> String {
+    if reply.groups.is_empty() {
+        return format!(
+            "No change is proposed for database {}\n  \
+             Advice needs feature level 4, several replica sets, and 100 transactions in the last hour\n",
+            reply.database
+        );
+    }
+    Vec::from_iter((1..).zip(&reply.groups).map(|(ordinal, it)| group(ordinal, it))).join("\n")
+}
+
+fn group(ordinal: u32, group: &pb::PlacementGroup) -> String {
+    let percent = |fraction: f64| format!("{:.0} %", 100.0 * fraction);
+    let row = |(when, cost): (&str, Option<pb::PredictedCost>)| {
+        let pb::PredictedCost { requests, two_phase, busiest_set } = cost.unwrap_or_default();
+        vec![when.to_owned(), format!("{requests:.1}"), percent(two_phase), percent(busiest_set)]
+    };
+    let columns = [text("Predicted"), number("Requests"), number("Two-phase"), number("Busiest set")];
+    let costs = table::render(&columns, &[("now", group.now), ("after", group.after)].map(row));
+    let changes = group.changes.iter().map(|it| format!("{};\n  -- {}\n", it.statement, it.reason));
+    format!("Group {ordinal}, from {} sampled transactions\n\n{costs}\n{}", group.samples, String::from_iter(changes))
+}

@@ -1,0 +1,76 @@
+//! Runs the placement advisor without a client: for `quorate-admin` and the console, and to move tables by itself.
+//!
+//! Only the instance that leads the home slot's replica set starts moves. If two do during a change of leader, the
+//! catalog admits one move of a table at a time. Any instance resumes a move that has stalled, like an index build.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use quorate_proto::admin as pb;
+use quorate_sql::catalog::HOME_SLOT;
+use quorate_sql::error::Error;
+use quorate_sql::session::PlacementReviews;
+use quorate_sql::statistics::advice::{PlacementAdvice, PredictedCost};
+
+use crate::database::state::{Access, DatabaseState};
+use crate::sql::database::{Database, own_session};
+
+const REVIEW_INTERVAL: Duration = Duration::from_secs(3);
+
+fn cost_message(PredictedCost { requests, two_phase, busiest_set }: PredictedCost) -> pb::PredictedCost {
+    pb::PredictedCost { requests, two_phase, busiest_set }
+}
+
+/// The advice of one group, which is not empty.
+fn group_message(advice: &[PlacementAdvice]) -> pb::PlacementGroup {
+    let change =
+        |it: &PlacementAdvice| pb::PlacementChange { statement: it.statement.clone(), reason: it.reason.clone() };
+    pb::PlacementGroup {
+        samples: advice[0].samples,
+        now: Some(cost_message(advice[0].now)),
+        after: Some(cost_message(advice[0].after)),
+        changes: advice.iter().map(change).collect(),
+    }
+}
+
+impl Database {
+    /// The proposed changes of placement, for the database's replica sets or for this number of them.
+    pub fn placement_advice(&self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<Vec<pb::PlacementGroup>, Error>> {
+        Box::pin(async move {
+            let advice = own_session(&self.inner, Access::Open)?.placement_advice(sets).await?;
+            Ok(advice.chunk_by(|a, b| a.group == b.group).map(group_message).collect())
+        })
+    }
+}
+
+/// Makes the automatic moves of a database with automatic placement. Never returns.
+pub(crate) async fn keep_placing(database: Arc<DatabaseState>) {
+    let mut reviews = PlacementReviews::default();
+    loop {
+        quorate_raft::beat(REVIEW_INTERVAL).await;
+        let is_in_charge = database.has_auto_placement.load(Ordering::Relaxed) && {
+            let known = database.known();
+            known.sets.len() > 1 && database.router.leads(known.map.owner(HOME_SLOT))
+        };
+        if !is_in_charge {
+            reviews.interrupt();
+        } else if let Err(error) = review(&database, &mut reviews).await {
+            tracing::info!(database = database.name, error = ?error.message, "automatic table moves were interrupted");
+        }
+    }
+}
+
+async fn review(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -> Result<(), Error> {
+    let mut session = own_session(database, Access::Open)?;
+    for advice in session.review_placement(reviews, Instant::now()).await? {
+        if !session.follow_advice(&advice, reviews).await? {
+            break;
+        }
+        let PlacementAdvice { statement, reason, .. } = advice;
+        tracing::info!(database = database.name, statement, reason, "the placement advisor has moved a table");
+    }
+    Ok(())
+}

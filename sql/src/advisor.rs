@@ -1,0 +1,141 @@
+//! The placement advisor: proposes distributions that lower the load of the busiest instance.
+//!
+//! It replays the gateways' [sampled transactions](crate::statistics::traces) under other placements. [`groups`] finds
+//! the tables that are used together and the choices for each, [`cost`] prices one assignment, and [`search`] picks
+//! one. Those three are pure functions of the traces and the table statistics, and know no names. The advisor itself
+//! changes nothing, and no result of a statement depends on it.
+
+mod cost;
+mod groups;
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
+
+use quorate_levels::Feature;
+
+use self::cost::ReplicaSets;
+use self::groups::{Group, Layout};
+use crate::catalog::definition::{column_list, qualified_name};
+use crate::catalog::{Catalog, SLOTS, Table};
+use crate::coordination::Coordination;
+use crate::error::Error;
+use crate::sampling::recent_statistics;
+use crate::statistics::advice::PlacementAdvice;
+use crate::statistics::traces::{ACCESSES_MAX, Trace};
+use crate::storage::Database;
+use crate::table_statistics::{Purpose, TableStatistics};
+
+/// Fewer traces say too little about a database's workload.
+const TRACES_MIN: usize = 100;
+
+/// The limits of the advice.
+pub(crate) struct Constraints<'a> {
+    /// The number of replica sets of equal size to advise for; `None` for those that the database has.
+    pub(crate) sets: Option<NonZeroU16>,
+    pub(crate) may_duplicate: bool,
+    pub(crate) may_move: &'a (dyn Fn(&Table, &TableStatistics) -> bool + Sync),
+}
+
+impl Constraints<'_> {
+    /// For advice that a person reviews.
+    pub(crate) const NONE: Constraints<'static> =
+        Constraints { sets: None, may_duplicate: true, may_move: &|_, _| true };
+}
+
+/// The proposals, with those of each group together.
+pub(crate) async fn advise(
+    database: &dyn Database,
+    catalog: &Catalog,
+    coordination: &Coordination,
+    constraints: &Constraints<'_>,
+) -> Result<Vec<PlacementAdvice>, Error> {
+    let even = |sets: NonZeroU16| (0..SLOTS).map(|slot| usize::from(slot % sets)).collect();
+    let sets = ReplicaSets::new(constraints.sets.map_or_else(|| database.slot_owners(), even));
+    if sets.count == 1 || database.feature_level() < Feature::HomePlacement.level() {
+        return Ok(Vec::new());
+    }
+    let traces = usable(coordination.traces().await, catalog);
+    if traces.len() < TRACES_MIN {
+        return Ok(Vec::new());
+    }
+    let ids = BTreeSet::from_iter(traces.iter().flat_map(|trace| &trace.accesses).map(|access| access.table));
+    let mut tables = BTreeMap::new();
+    for table in ids.into_iter().filter_map(|id| catalog.table_by_id(id)) {
+        let estimates = match database.gateways().board().estimates.get(table.storage_id, Purpose::Display) {
+            Some(cached) => cached,
+            None => recent_statistics(database, table).await?,
+        };
+        tables.insert(table.id, (table.clone(), estimates));
+    }
+    let groups = groups::split(traces, &tables, sets.count, constraints);
+    let proposals = search::propose(&groups, &sets).await;
+    let present = Vec::from_iter(groups.iter().map(Group::present));
+    let shares = [&present, &proposals].map(|layouts| cost::shares(&groups, layouts, &sets));
+    let mut advice = Vec::new();
+    let changed = groups.iter().zip(&proposals).filter(|(group, layouts)| group.present() != **layouts);
+    for (number, (group, layouts)) in (1..).zip(changed) {
+        let [now, after] = [&group.present(), layouts].map(|it| cost::of_group(group, it, &sets).predicted());
+        for (at, layout) in layouts.iter().enumerate().filter(|(at, it)| group.members[*at].present != **it) {
+            let table = &group.members[at].table;
+            let name = qualified_name(&table.schema.name, &table.name);
+            advice.push(PlacementAdvice {
+                group: number,
+                table: table.id,
+                schema: (*table.schema.name).to_owned(),
+                name: table.name.clone(),
+                statement: format!("ALTER TABLE {name} {}", clause(table, layout)),
+                reason: reason(group, at, layout, &shares, &sets),
+                samples: u32::try_from(group.traces.len()).unwrap_or(u32::MAX),
+                now,
+                after,
+            });
+        }
+    }
+    Ok(advice)
+}
+
+/// Leaves out the tables that no longer store rows, and thins the traces of many gateways to those of one.
+fn usable(mut traces: Vec<Trace>, catalog: &Catalog) -> Vec<Trace> {
+    let stores_rows = |id| catalog.table_by_id(id).is_some_and(|it| it.has_storage() && !it.is_partitioned());
+    traces.iter_mut().for_each(|trace| trace.accesses.retain(|access| stores_rows(access.table)));
+    traces.retain(|trace| !trace.accesses.is_empty());
+    // The advice must not depend on the order in which the gateways have responded.
+    traces.sort_by(|a, b| a.accesses.cmp(&b.accesses));
+    let step = traces.iter().map(|trace| trace.accesses.len()).sum::<usize>().div_ceil(ACCESSES_MAX);
+    traces.into_iter().step_by(step.max(1)).collect()
+}
+
+fn key_list(table: &Table, parts: &[usize]) -> String {
+    column_list(table, &Vec::from_iter(parts.iter().map(|part| table.columns[table.key_columns()[*part]].id)))
+}
+
+fn clause(table: &Table, layout: &Layout) -> String {
+    match layout {
+        Layout::Home(slot) => format!("DISTRIBUTE BY HOME ({slot})"),
+        Layout::Hash(parts) => format!("DISTRIBUTE BY HASH ({})", key_list(table, parts)),
+        Layout::RowId => "DISTRIBUTE BY HASH".to_owned(),
+        Layout::Duplicate => "DUPLICATE".to_owned(),
+    }
+}
+
+/// `shares` has each set's fraction of the database's work, now and after all changes.
+fn reason(group: &Group, at: usize, layout: &Layout, shares: &[Vec<f64>; 2], sets: &ReplicaSets) -> String {
+    let member = &group.members[at];
+    match layout {
+        Layout::Hash(parts) => {
+            let (percent, columns) = (100.0 * group.share_binding(at, parts), key_list(&member.table, parts));
+            format!("{percent:.0} % of its accesses name ({columns}), and go to one replica set")
+        }
+        Layout::RowId => "It has no key, so new rows go where their transaction writes anyway".to_owned(),
+        Layout::Duplicate => "It is small and rarely written. Writes will need every replica set".to_owned(),
+        Layout::Home(new) => match member.present.home() {
+            Some(old) => format!(
+                "Its replica set has {:.0} % of the database's work. The new one will have {:.0} %",
+                100.0 * shares[0][sets.owner(old)],
+                100.0 * shares[1][sets.owner(*new)]
+            ),
+            None => "Its transactions need fewer requests if it lies in one replica set".to_owned(),
+        },
+    }
+}

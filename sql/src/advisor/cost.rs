@@ -1,0 +1,222 @@
+//! Replays traces under an assignment of layouts, and adds up the requests and the work of each replica set.
+//!
+//! The unit of work is one read request at a leader. The weights are rough ratios of message counts. A replica set
+//! that a trace does not determine, such as that of an index entry, is drawn from the trace's position, so that equal
+//! input gives equal costs.
+
+use super::groups::{Group, Layout, is_write, part_slot};
+use crate::catalog::{Index, Table};
+use crate::statistics::advice::PredictedCost;
+use crate::statistics::traces::{AccessKind, TracedAccess};
+
+/// The work in each set of a read that asks all of them, with its global read snapshot.
+const FAN_OUT_WORK: f64 = 2.0;
+const ONE_PHASE_WORK: f64 = 4.0;
+/// For each participant.
+const TWO_PHASE_WORK: f64 = 6.0;
+/// A scan of this many rows costs as much as a request.
+const ROWS_PER_REQUEST: f64 = 200.0;
+/// The work of gateways and followers for each unit at a leader. All instances share it.
+const SHARED_WORK: f64 = 1.6;
+
+/// The distribution map.
+pub(super) struct ReplicaSets {
+    /// The ordinal of each slot's set.
+    pub(super) owners: Vec<usize>,
+    pub(super) count: usize,
+}
+
+impl ReplicaSets {
+    pub(super) fn new(owners: Vec<usize>) -> ReplicaSets {
+        ReplicaSets { count: owners.iter().fold(0, |last, set| last.max(*set)) + 1, owners }
+    }
+
+    pub(super) fn owner(&self, slot: u16) -> usize {
+        self.owners[usize::from(slot) % self.owners.len()]
+    }
+}
+
+/// Hashes two numbers, with the finalizer of `SplitMix64`.
+pub(super) fn mix(first: u64, second: u64) -> u64 {
+    let mut bits = first.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ second;
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}
+
+/// The sums of some traces, each counted with its weight.
+#[derive(Clone)]
+pub(super) struct Load {
+    /// By replica set.
+    pub(super) work: Vec<f64>,
+    transactions: f64,
+    requests: f64,
+    two_phase: f64,
+}
+
+impl Load {
+    pub(super) fn total(&self) -> f64 {
+        self.work.iter().sum()
+    }
+
+    fn busiest(&self) -> f64 {
+        self.work.iter().copied().fold(0.0, f64::max)
+    }
+
+    /// The work that this load adds to the busiest instance, if the work of `others` fills the sets evenly around it.
+    pub(super) fn burden(&self, others: f64) -> f64 {
+        let (own, others) = (self.total() / self.work.len() as f64, others / self.work.len() as f64);
+        self.busiest().max(own + others) - others + SHARED_WORK * own
+    }
+
+    /// This load with the `old` cost of some of its traces replaced by their `new` one.
+    pub(super) fn replacing(&self, old: &Load, new: &Load) -> Load {
+        Load {
+            work: (0..self.work.len()).map(|set| self.work[set] - old.work[set] + new.work[set]).collect(),
+            transactions: self.transactions,
+            requests: self.requests - old.requests + new.requests,
+            two_phase: self.two_phase - old.two_phase + new.two_phase,
+        }
+    }
+
+    pub(super) fn predicted(&self) -> PredictedCost {
+        let rounded = |value: f64| (value * 100.0).round() / 100.0;
+        PredictedCost {
+            requests: rounded(self.requests / self.transactions),
+            two_phase: rounded(self.two_phase / self.transactions),
+            busiest_set: rounded(self.busiest() / self.total()),
+        }
+    }
+}
+
+/// The replica sets that a read asks, or that take part in a commit.
+#[derive(Default)]
+struct Targets {
+    is_all: bool,
+    sets: Vec<usize>,
+}
+
+impl Targets {
+    /// `None` stands for all sets.
+    fn add(&mut self, set: Option<usize>) {
+        match set {
+            Some(set) if !self.sets.contains(&set) => self.sets.push(set),
+            Some(_) => {}
+            None => self.is_all = true,
+        }
+    }
+
+    fn count(&self, sets: &ReplicaSets) -> usize {
+        if self.is_all { sets.count } else { self.sets.len() }
+    }
+
+    fn charge(&self, work: f64, load: &mut Load) {
+        if self.is_all {
+            load.work.iter_mut().for_each(|sum| *sum += work);
+        } else {
+            self.sets.iter().for_each(|set| load.work[*set] += work);
+        }
+    }
+}
+
+/// The number of a table's indexes whose entries would lie apart from their rows. Compare [`Index::is_global`].
+fn global_indexes(table: &Table, layout: &Layout) -> usize {
+    let has_part = |index: &Index, part: usize| index.part_of(table.columns[table.key_columns()[part]].id).is_some();
+    let is_global = |index: &&Index| match layout {
+        Layout::Home(_) | Layout::Duplicate => false,
+        Layout::Hash(parts) if parts.iter().all(|part| has_part(index, *part)) => index.global,
+        Layout::Hash(_) | Layout::RowId => index.global || index.unique,
+    };
+    table.indexes.iter().filter(is_global).count()
+}
+
+/// The one set of an access, if its key decides that.
+fn set_of(access: &TracedAccess, layout: &Layout, sets: &ReplicaSets) -> Option<usize> {
+    match layout {
+        Layout::Home(slot) => Some(sets.owner(*slot)),
+        Layout::Hash(parts) => {
+            let mut slots = parts.iter().map(|part| part_slot(access, *part));
+            let first = slots.next()??;
+            Some(sets.owner(slots.try_fold(first, |hash, slot| Some(mix(hash.into(), slot?.into()) as u16))?))
+        }
+        Layout::RowId | Layout::Duplicate => None,
+    }
+}
+
+fn replay(group: &Group, at: usize, layouts: &[Layout], sets: &ReplicaSets, load: &mut Load) {
+    let (accesses, weight) = (&group.traces[at].accesses, f64::from(group.traces[at].weight));
+    let any_set = |draw: usize| sets.owner(mix(at as u64, draw as u64) as u16);
+    let own_set = |access: &TracedAccess| set_of(access, &layouts[access.table as usize], sets);
+    // Copies are read, and rows without a key are written, in a set that the transaction uses anyway.
+    let mut writes = accesses.iter().filter(|access| is_write(access)).chain(accesses);
+    let near = writes.find_map(own_set).unwrap_or_else(|| any_set(0));
+    let (mut participants, mut draws) = (Targets::default(), 1..);
+    let mut draw = || draws.next().map(any_set);
+    // The reads of one statement in one table share their requests.
+    for step in accesses.chunk_by(|a, b| (a.statement, a.table) == (b.statement, b.table)) {
+        let (member, layout) = (&group.members[step[0].table as usize], &layouts[step[0].table as usize]);
+        let mut asked = Targets::default();
+        for access in step {
+            let set = match layout {
+                Layout::Duplicate if is_write(access) => None,
+                Layout::Duplicate => Some(near),
+                Layout::RowId if is_write(access) => Some(near),
+                _ => own_set(access),
+            };
+            if is_write(access) {
+                participants.add(set);
+                if access.kind == AccessKind::InsertOrDelete {
+                    (0..global_indexes(&member.table, layout)).for_each(|_| participants.add(draw()));
+                }
+                continue;
+            }
+            // The entry's set, and then the row's.
+            let is_indirect = set.is_none() && access.kind == AccessKind::EntryLookup;
+            for set in if is_indirect { [draw(), draw()] } else { [set; 2] } {
+                asked.add(set);
+                if access.is_validated {
+                    participants.add(set);
+                }
+            }
+        }
+        let (count, is_scan) = (asked.count(sets) as f64, step.iter().any(|access| access.kind == AccessKind::Scan));
+        let scanned = if is_scan { member.rows / ROWS_PER_REQUEST / count } else { 0.0 };
+        asked.charge(weight * (scanned + if asked.is_all { FAN_OUT_WORK } else { 1.0 }), load);
+        load.requests += weight * count;
+    }
+    load.transactions += weight;
+    if !accesses.iter().any(is_write) {
+        return;
+    }
+    if let count @ 2.. = participants.count(sets) {
+        participants.charge(weight * TWO_PHASE_WORK, load);
+        load.requests += weight * 2.0 * count as f64;
+        load.two_phase += weight;
+    } else {
+        participants.charge(weight * ONE_PHASE_WORK, load);
+        load.requests += weight;
+    }
+}
+
+fn of_traces(group: &Group, traces: impl Iterator<Item = usize>, layouts: &[Layout], sets: &ReplicaSets) -> Load {
+    let mut load = Load { work: vec![0.0; sets.count], transactions: 0.0, requests: 0.0, two_phase: 0.0 };
+    traces.for_each(|at| replay(group, at, layouts, sets, &mut load));
+    load
+}
+
+/// The load of all of a group's traces.
+pub(super) fn of_group(group: &Group, layouts: &[Layout], sets: &ReplicaSets) -> Load {
+    of_traces(group, 0..group.traces.len(), layouts, sets)
+}
+
+/// The load of the traces that use one member.
+pub(super) fn of_member(group: &Group, member: usize, layouts: &[Layout], sets: &ReplicaSets) -> Load {
+    of_traces(group, group.members[member].traces.iter().copied(), layouts, sets)
+}
+
+/// Each replica set's fraction of the work of all groups.
+pub(super) fn shares(groups: &[Group], layouts: &[Vec<Layout>], sets: &ReplicaSets) -> Vec<f64> {
+    let loads = Vec::from_iter(groups.iter().zip(layouts).map(|(group, layouts)| of_group(group, layouts, sets)));
+    let total: f64 = loads.iter().map(Load::total).sum();
+    (0..sets.count).map(|set| loads.iter().map(|load| load.work[set]).sum::<f64>() / total).collect()
+}

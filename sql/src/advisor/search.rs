@@ -1,0 +1,196 @@
+//! Picks the layouts of each group, and then the replica sets of the groups that lie whole in one.
+//!
+//! Moving one table of a group rarely pays by itself, so the search changes one table at a time from three starts: the
+//! present layouts, one home, and the key column that the tables share. A change must gain clearly, so that noise in
+//! the sample proposes nothing, and advice that was followed is not taken back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::cost::{self, Load, ReplicaSets};
+use super::groups::{Group, Layout, part_slot};
+use crate::cancel::yield_now;
+use crate::catalog::{HOME_SLOT, SLOTS};
+use crate::statistics::traces::Trace;
+
+/// A group with fewer traces stays as it is.
+const TRACES_MIN: usize = 10;
+/// A proposal must lower the cost to this fraction.
+const GAIN: f64 = 0.8;
+/// A table stays as it is if that raises the cost by less than this factor.
+const TOLERANCE: f64 = 1.02;
+/// A home stays in a replica set whose work is at most this multiple of the mean.
+const IMBALANCE_MAX: f64 = 1.2;
+const ROUNDS_MAX: usize = 4;
+
+/// An assignment for one group that is being improved.
+struct Search<'a> {
+    group: &'a Group,
+    sets: &'a ReplicaSets,
+    /// The work of all other groups.
+    others: f64,
+    layouts: Vec<Layout>,
+    load: Load,
+}
+
+impl<'a> Search<'a> {
+    fn new(group: &'a Group, layouts: Vec<Layout>, sets: &'a ReplicaSets, others: f64) -> Search<'a> {
+        Search { group, sets, others, load: cost::of_group(group, &layouts, sets), layouts }
+    }
+
+    fn burden(&self) -> f64 {
+        self.load.burden(self.others)
+    }
+
+    /// Gives a member another layout if the burden is then below `limit`. Returns whether it did.
+    fn try_layout(&mut self, member: usize, layout: &Layout, limit: f64) -> bool {
+        if self.layouts[member] == *layout {
+            return false;
+        }
+        let old = cost::of_member(self.group, member, &self.layouts, self.sets);
+        let previous = std::mem::replace(&mut self.layouts[member], layout.clone());
+        let load = self.load.replacing(&old, &cost::of_member(self.group, member, &self.layouts, self.sets));
+        let is_kept = load.burden(self.others) < limit;
+        if is_kept {
+            self.load = load;
+        } else {
+            self.layouts[member] = previous;
+        }
+        is_kept
+    }
+
+    async fn descend(&mut self) {
+        for _ in 0..ROUNDS_MAX {
+            let mut has_changed = false;
+            for (at, member) in self.group.members.iter().enumerate() {
+                for layout in &member.choices {
+                    has_changed |= self.try_layout(at, layout, self.burden() / TOLERANCE);
+                }
+                yield_now().await;
+            }
+            if !has_changed {
+                break;
+            }
+        }
+    }
+
+    /// Takes back the changes that gain almost nothing.
+    fn prune(&mut self) {
+        let limit = self.burden() * TOLERANCE;
+        for (at, member) in self.group.members.iter().enumerate() {
+            self.try_layout(at, &member.present, limit);
+        }
+    }
+}
+
+/// Each member's first choice that is `wanted`, or else its present layout.
+fn first_choices(group: &Group, wanted: impl Fn(&Layout) -> bool) -> Vec<Layout> {
+    group
+        .members
+        .iter()
+        .map(|it| it.choices.iter().find(|layout| wanted(layout)).unwrap_or(&it.present).clone())
+        .collect()
+}
+
+/// The slot that occurs in the keys of most tables of a trace, such as that of its tenant.
+fn common_slot(trace: &Trace) -> Option<u16> {
+    let slots = trace.accesses.iter().flat_map(|access| access.key.iter().flatten().map(|slot| (*slot, access.table)));
+    let mut tables: BTreeMap<u16, usize> = BTreeMap::new();
+    BTreeSet::from_iter(slots).into_iter().for_each(|(slot, _)| *tables.entry(slot).or_default() += 1);
+    tables.into_iter().max_by_key(|(_, count)| *count).map(|(slot, _)| slot)
+}
+
+/// Hashes each member by the key column that most often has its transaction's common value. A member without such a
+/// column is duplicated if it can be, and else hashed by its whole key.
+fn by_common_column(group: &Group) -> Vec<Layout> {
+    let common = Vec::from_iter(group.traces.iter().map(common_slot));
+    let layouts = group.members.iter().enumerate().map(|(at, member)| {
+        let matches = |part: usize| {
+            let has_common = |trace: &&usize| {
+                let mut own = group.traces[**trace].accesses.iter().filter(|access| access.table as usize == at);
+                own.any(|access| part_slot(access, part).is_some_and(|slot| Some(slot) == common[**trace]))
+            };
+            member.traces.iter().filter(has_common).count()
+        };
+        let columns = member.choices.iter().rev().filter_map(|layout| match layout {
+            Layout::Hash(parts) if parts.len() == 1 => Some((matches(parts[0]), layout)),
+            _ => None,
+        });
+        let best = columns.max_by_key(|(count, _)| *count).filter(|(count, _)| 2 * count > member.traces.len());
+        let copied = member.choices.iter().find(|layout| **layout == Layout::Duplicate);
+        best.map(|(_, layout)| layout).or(copied).or(member.choices.last()).unwrap_or(&member.present).clone()
+    });
+    layouts.collect()
+}
+
+async fn best_layouts(group: &Group, sets: &ReplicaSets, others: f64) -> Vec<Layout> {
+    let mut best = Search::new(group, group.present(), sets, others);
+    let mut limit = best.burden() * GAIN;
+    for start in [group.present(), first_choices(group, |layout| layout.home().is_some()), by_common_column(group)] {
+        let mut search = Search::new(group, start, sets, others);
+        search.descend().await;
+        search.prune();
+        if search.burden() < limit {
+            limit = search.burden() / TOLERANCE;
+            best = search;
+        }
+    }
+    best.layouts
+}
+
+/// The slot of a group that lies whole in one, and can move.
+fn whole_home(group: &Group, layouts: &[Layout]) -> Option<u16> {
+    let can_move = group.traces.len() >= TRACES_MIN && group.members.iter().all(|member| !member.choices.is_empty());
+    layouts[0].home().filter(|_| can_move && layouts.iter().all(|layout| *layout == layouts[0]))
+}
+
+/// A slot of a set. Groups get different ones, so that a later change of the replica sets can part them.
+fn slot_in(set: usize, group: &Group, sets: &ReplicaSets) -> u16 {
+    let first = cost::mix(group.members[0].table.id.into(), 0) as u16 % SLOTS;
+    (first..SLOTS).chain(0..first).find(|slot| sets.owner(*slot) == set).unwrap_or(HOME_SLOT)
+}
+
+/// Moves homes from overloaded replica sets to the least loaded ones, if that clearly relieves the busiest.
+fn balance_homes(groups: &[Group], proposals: &mut [Vec<Layout>], sets: &ReplicaSets) {
+    let (mut before, mut after, mut homes) = (vec![0.0; sets.count], vec![0.0; sets.count], Vec::new());
+    for (at, group) in groups.iter().enumerate() {
+        let load = cost::of_group(group, &proposals[at], sets);
+        let add_to = |sums: &mut [f64]| sums.iter_mut().zip(&load.work).for_each(|(sum, work)| *sum += work);
+        add_to(&mut before);
+        match whole_home(group, &proposals[at]) {
+            Some(slot) => homes.push((at, sets.owner(slot), load.total())),
+            None => add_to(&mut after),
+        }
+    }
+    let limit = IMBALANCE_MAX * before.iter().sum::<f64>() / sets.count as f64;
+    // Large ones first. A finer order would let noise decide which of two similar groups moves.
+    homes.sort_by_key(|(_, _, work)| *work < limit / 2.0);
+    homes.retain(|&(_, set, work)| {
+        let stays = after[set] + work <= limit || after[set] == 0.0;
+        after[set] += if stays { work } else { 0.0 };
+        !stays
+    });
+    let mut moves = Vec::new();
+    for (at, old, work) in homes {
+        let set = (0..sets.count).fold(old, |best, set| if after[set] < after[best] { set } else { best });
+        after[set] += work;
+        moves.extend((set != old).then_some((at, set)));
+    }
+    let busiest = |sums: Vec<f64>| sums.into_iter().fold(0.0, f64::max);
+    if busiest(after) < GAIN * busiest(before) {
+        for (at, set) in moves {
+            proposals[at].fill(Layout::Home(slot_in(set, &groups[at], sets)));
+        }
+    }
+}
+
+/// The layouts of the members of each group.
+pub(super) async fn propose(groups: &[Group], sets: &ReplicaSets) -> Vec<Vec<Layout>> {
+    let work = Vec::from_iter(groups.iter().map(|group| cost::of_group(group, &group.present(), sets).total()));
+    let (total, mut proposals) = (work.iter().sum::<f64>(), Vec::new());
+    for (group, own) in groups.iter().zip(work) {
+        let is_known = group.traces.len() >= TRACES_MIN;
+        proposals.push(if is_known { best_layouts(group, sets, total - own).await } else { group.present() });
+    }
+    balance_homes(groups, &mut proposals, sets);
+    proposals
+}

@@ -1,0 +1,192 @@
+//! Runs the placement advisor, and follows its advice in a database that has `quorate.placement_moves`.
+//!
+//! Time is divided into periods. A table moves only if the database was busy in two successive ones, and the advisor
+//! has proposed the same changes for its group after both. The state is in memory: another instance starts afresh.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+
+use super::Session;
+use crate::advisor::{Constraints, advise};
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::exec::statement::present_catalog;
+use crate::settings::Settings;
+use crate::statistics::advice::PlacementAdvice;
+use crate::table_statistics::TableStatistics;
+
+/// A table is not moved again for this long, so that a changing workload cannot keep it moving.
+const REST: Duration = Duration::from_hours(24);
+/// A move needs this multiple of its table's size as free disk space.
+const SPACE_FACTOR: i64 = 2;
+
+/// The database's settings for automatic moves.
+struct Policy {
+    may_duplicate: bool,
+    period: Duration,
+    /// In transactions per second.
+    rate: f64,
+}
+
+/// The progress of one instance with the automatic moves of one database.
+#[derive(Default)]
+pub struct PlacementReviews {
+    /// The database's commits at the last review.
+    commits: Option<u64>,
+    /// The start of the period, and the commits until then.
+    period: Option<(Instant, u64)>,
+    /// The changes that were proposed after the previous period.
+    proposed: Vec<String>,
+    /// When each table was moved.
+    moved: BTreeMap<u32, Instant>,
+}
+
+impl PlacementReviews {
+    /// Forgets the load that was seen so far.
+    pub fn interrupt(&mut self) {
+        (self.period, self.proposed) = (None, Vec::new());
+    }
+
+    /// Whether a busy period has ended at `now`. A period that is over is followed by the next.
+    fn ends_busy_period(&mut self, now: Instant, commits: u64, policy: &Policy) -> bool {
+        let (began, before) = *self.period.get_or_insert((now, commits));
+        if now - began < policy.period {
+            return false;
+        }
+        let is_busy = commits.saturating_sub(before) as f64 >= policy.rate * (now - began).as_secs_f64();
+        if !is_busy {
+            self.interrupt();
+        }
+        self.period = Some((now, commits));
+        is_busy
+    }
+
+    /// The changes of the groups whose advice is that of the previous period.
+    fn confirmed(&mut self, advice: &[PlacementAdvice]) -> Vec<PlacementAdvice> {
+        // Noise decides which of several idle replica sets a new home is in.
+        let change =
+            |it: &PlacementAdvice| it.statement.rsplit_once(" HOME (").map_or(&*it.statement, |it| it.0).to_owned();
+        let previous = std::mem::replace(&mut self.proposed, advice.iter().map(change).collect());
+        let groups = advice.chunk_by(|a, b| a.group == b.group);
+        groups.filter(|group| group.iter().all(|it| previous.contains(&change(it)))).flatten().cloned().collect()
+    }
+}
+
+/// Whether a table is not pinned, can move without blocking its writers, and fits on the disk.
+fn may_move(table: &Table, estimates: &TableStatistics, free_disk: u64) -> bool {
+    let bytes = estimates.table_bytes() + table.indexes.iter().map(|index| estimates.index_bytes(index)).sum::<i64>();
+    !table.is_pinned
+        && table.successor.is_none()
+        && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
+        && bytes.saturating_mul(SPACE_FACTOR).unsigned_abs() <= free_disk
+}
+
+impl Session {
+    /// The changes of placement that the sampled transactions suggest, for the database's replica sets or for this
+    /// number of them.
+    ///
+    /// # Errors
+    /// Those of transactions.
+    pub fn placement_advice(&mut self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<Vec<PlacementAdvice>, Error>> {
+        Box::pin(async move { self.advise(&Constraints { sets, ..Constraints::NONE }).await })
+    }
+
+    async fn advise(&mut self, constraints: &Constraints<'_>) -> Result<Vec<PlacementAdvice>, Error> {
+        let catalog = present_catalog(&*self.database).await?;
+        advise(&*self.database, &catalog, &self.remembered.coordination, constraints).await
+    }
+
+    /// `None` while automatic moves are off.
+    async fn move_policy(&mut self) -> Option<Policy> {
+        let mut defaults = self.remembered.coordination.defaults("").await;
+        defaults.retain(|(name, _)| name.starts_with("quorate.placement_moves"));
+        let settings = Settings::of_user(&self.identity.user, true, &defaults).ok()?;
+        let number = |name| settings.get(name)?.parse::<u32>().ok();
+        let mode =
+            settings.get("quorate.placement_moves").filter(|it| it != "off" && self.database.has_auto_placement())?;
+        Some(Policy {
+            may_duplicate: mode == "duplicate",
+            period: Duration::from_secs(number("quorate.placement_moves_period")?.into()),
+            rate: number("quorate.placement_moves_rate")?.into(),
+        })
+    }
+
+    /// The automatic moves that are due at `now`, for [`Session::follow_advice`]. To be called every few seconds. It
+    /// reads nothing from storage while the database is idle.
+    ///
+    /// # Errors
+    /// Those of transactions.
+    pub fn review_placement<'a>(
+        &'a mut self,
+        reviews: &'a mut PlacementReviews,
+        now: Instant,
+    ) -> BoxFuture<'a, Result<Vec<PlacementAdvice>, Error>> {
+        Box::pin(async move {
+            let commits = self.remembered.coordination.database_use().await.commits;
+            let is_idle = reviews.commits.replace(commits).is_none_or(|before| before == commits);
+            let Some(policy) = (if is_idle { None } else { self.move_policy().await }) else {
+                reviews.interrupt();
+                return Ok(Vec::new());
+            };
+            if !reviews.ends_busy_period(now, commits, &policy) {
+                return Ok(Vec::new());
+            }
+            reviews.moved.retain(|_, at| now.saturating_duration_since(*at) < REST);
+            let (moved, free_disk) = (&reviews.moved, self.environment.scratch.free_disk());
+            let may_move = |table: &Table, estimates: &TableStatistics| {
+                !moved.contains_key(&table.id) && may_move(table, estimates, free_disk)
+            };
+            let constraints = Constraints { sets: None, may_duplicate: policy.may_duplicate, may_move: &may_move };
+            let advice = self.advise(&constraints).await?;
+            Ok(reviews.confirmed(&advice))
+        })
+    }
+
+    /// Makes one move, in a session without a process id. Returns `false` if automatic moves were paused meanwhile.
+    ///
+    /// # Errors
+    /// Those of ALTER TABLE; 55000 if a user's DDL has cancelled the move.
+    pub fn follow_advice<'a>(
+        &'a mut self,
+        advice: &'a PlacementAdvice,
+        reviews: &'a mut PlacementReviews,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            reviews.interrupt();
+            if self.move_policy().await.is_none() {
+                return Ok(false);
+            }
+            let mut script = self.script(&advice.statement)?;
+            while script.next(self).await?.is_some() {}
+            reviews.moved.insert(advice.table, Instant::now());
+            Ok(true)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_moves_after_two_busy_periods_with_the_same_advice() {
+        let (mut reviews, start) = (PlacementReviews::default(), Instant::now());
+        let policy = Policy { may_duplicate: false, period: Duration::from_secs(10), rate: 5.0 };
+        let mut review = |seconds, commits, statements: &[(u32, &str)]| {
+            let advice = statements.iter().map(|(group, statement)| PlacementAdvice {
+                group: *group,
+                statement: (*statement).to_owned(),
+                ..PlacementAdvice::default()
+            });
+            let is_due = reviews.ends_busy_period(start + Duration::from_secs(seconds), commits, &policy);
+            if is_due { reviews.confirmed(&Vec::from_iter(advice)).len() } else { 0 }
+        };
+        let advice = [(1, "a HOME (1)"), (2, "b HASH (x)"), (2, "c HASH (x)")];
+        assert_eq!([review(0, 0, &advice), review(10, 50, &advice), review(15, 99, &advice)], [0; 3]);
+        assert_eq!([review(20, 99, &advice), review(30, 150, &advice)], [0; 2], "a quiet period starts afresh");
+        assert_eq!(review(40, 200, &[(1, "a HOME (2)"), (2, "b HASH (x)"), (2, "c HASH (y)")]), 1);
+    }
+}

@@ -1,0 +1,189 @@
+//! The placement advisor on typical schemas: statements run in memory, and the advice is for several replica sets.
+
+#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::executor::block_on;
+use futures::future::{BoxFuture, pending};
+use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::session::{Environment, Execution, Session, Timer};
+use quorate_sql::statistics::advice::PlacementAdvice;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+/// All of the first 128 transactions are sampled, so that the advice does not depend on chance.
+const TRANSACTIONS: usize = 128;
+
+struct NoTime;
+
+impl Timer for NoTime {
+    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(pending())
+    }
+}
+
+struct Client(Session);
+
+impl Client {
+    fn new(has_auto_placement: bool, schema: &str) -> Client {
+        let database = MemoryDatabase::new();
+        database.set_auto_placement(has_auto_placement);
+        let environment = Environment {
+            timer: Arc::new(NoTime),
+            process_id: 1,
+            startup_parameters: vec![("default_transaction_isolation".into(), "read committed".into())],
+            work_memory: 64 << 20,
+            scratch: Arc::default(),
+        };
+        let mut client = Client(Session::new(Arc::new(database), "ann".into(), "test".into(), environment).unwrap());
+        client.run(schema);
+        client.run("ANALYZE");
+        client.run("SELECT pg_stat_statements_reset()");
+        client
+    }
+
+    fn run(&mut self, sql: &str) {
+        let session = &mut self.0;
+        block_on(async {
+            let mut script = session.script(sql).unwrap();
+            while let Some(execution) = script.next(session).await.unwrap_or_else(|error| panic!("{sql}: {error}")) {
+                let Execution::Rows(mut stream) = execution else { continue };
+                while stream.next(session, usize::MAX).await.unwrap().is_some() {}
+            }
+        });
+    }
+
+    fn work(&mut self, count: usize, transaction: impl Fn(usize, &mut StdRng) -> String) {
+        let mut rng = StdRng::seed_from_u64(1);
+        (0..count).for_each(|number| self.run(&transaction(1000 + number, &mut rng)));
+    }
+
+    fn advice(&mut self, sets: u16) -> Vec<PlacementAdvice> {
+        block_on(self.0.placement_advice(NonZeroU16::new(sets))).unwrap()
+    }
+
+    /// Follows the advice, after which there must be no more.
+    fn follow(&mut self, sets: u16) -> Vec<PlacementAdvice> {
+        let advice = self.advice(sets);
+        advice.iter().for_each(|it| self.run(&it.statement));
+        assert_eq!(clauses(&self.advice(sets)), [""; 0]);
+        advice
+    }
+}
+
+fn clauses(advice: &[PlacementAdvice]) -> Vec<&str> {
+    advice.iter().map(|it| it.statement.strip_prefix("ALTER TABLE public.").unwrap_or(&it.statement)).collect()
+}
+
+/// The tenant's column has other names and positions in each key.
+fn shops(tenants: usize) -> String {
+    format!(
+        "CREATE TABLE product (id int PRIMARY KEY, price int);
+        CREATE TABLE shop (id int PRIMARY KEY, total int);
+        CREATE TABLE sale (shop int REFERENCES shop, id int, PRIMARY KEY (shop, id));
+        CREATE TABLE line (number int, sale int, seller int, product int REFERENCES product,
+            PRIMARY KEY (number, sale, seller), FOREIGN KEY (seller, sale) REFERENCES sale);
+        INSERT INTO product SELECT generate_series(501, 540), 1;
+        INSERT INTO shop SELECT generate_series(101, 100 + {tenants}), 0;
+        INSERT INTO sale SELECT id, 1 FROM shop; INSERT INTO line SELECT 1, 1, id, 501 FROM shop"
+    )
+}
+
+fn sell(id: usize, shop: usize, rng: &mut StdRng) -> String {
+    let [first, second] = [(); 2].map(|()| rng.random_range(501..=540));
+    format!(
+        "SELECT price FROM product WHERE id IN ({first}, {second});
+        UPDATE shop SET total = total + 1 WHERE id = {shop}; INSERT INTO sale VALUES ({shop}, {id});
+        INSERT INTO line VALUES (1, {id}, {shop}, {first}), (2, {id}, {shop}, {second});
+        SELECT count(*) FROM sale WHERE shop = {shop}"
+    )
+}
+
+#[test]
+fn tables_spread_by_their_tenant_and_a_lookup_table_is_duplicated() {
+    let spread = ["sale DISTRIBUTE BY HASH (shop)", "line DISTRIBUTE BY HASH (seller)"];
+    for (is_auto, own) in
+        [(true, &["product DUPLICATE", "shop DISTRIBUTE BY HASH (id)"][..]), (false, &["product DUPLICATE"])]
+    {
+        let mut client = Client::new(is_auto, &shops(100));
+        client.work(TRANSACTIONS, |id, rng| sell(id, rng.random_range(101..=200), rng));
+        assert!(client.advice(1).is_empty());
+        let advice = client.follow(6);
+        assert_eq!(clauses(&advice), [own, &spread].concat());
+        let PlacementAdvice { now, after, .. } = advice[0];
+        assert!(after.two_phase < 0.01 && after.busiest_set < 0.3 && after.requests <= now.requests, "{advice:?}");
+        assert!(if is_auto { now.busiest_set > 0.99 } else { now.two_phase > 0.9 }, "{advice:?}");
+    }
+}
+
+#[test]
+fn one_dominant_tenant_or_too_few_transactions_move_nothing() {
+    let mut client = Client::new(true, &shops(100));
+    client.work(TRANSACTIONS, |id, rng| sell(id, 101, rng));
+    assert_eq!(clauses(&client.advice(3)), [""; 0]);
+
+    let mut client = Client::new(true, &shops(100));
+    client.work(50, |id, rng| sell(id, rng.random_range(101..=200), rng));
+    assert_eq!(clauses(&client.advice(6)), [""; 0]);
+}
+
+#[test]
+fn a_schema_without_a_common_key_is_gathered_in_one_replica_set() {
+    let schema = "CREATE TABLE member (id int PRIMARY KEY, name text UNIQUE, posts int);
+        CREATE TABLE post (id int PRIMARY KEY, member int REFERENCES member, topic int, created int);
+        CREATE INDEX ON post (topic); CREATE INDEX ON post (created); CREATE INDEX ON post (member);
+        INSERT INTO member SELECT i, 'm' || i, 0 FROM generate_series(1, 50) i;
+        INSERT INTO post SELECT i, 1 + i % 50, i % 40, i FROM generate_series(101, 400) i";
+    let mut client = Client::new(false, schema);
+    client.work(TRANSACTIONS, |id, rng| {
+        let (member, topic) = (rng.random_range(1..=50), rng.random_range(0..40));
+        format!(
+            "UPDATE member SET posts = posts + 1 WHERE name = 'm{member}';
+            INSERT INTO post VALUES ({id}, {member}, {topic}, {id}); SELECT * FROM post WHERE topic = {topic};
+            SELECT * FROM post ORDER BY created DESC LIMIT 20; SELECT * FROM post WHERE member = {member}"
+        )
+    });
+    assert_eq!(clauses(&client.follow(12)), ["member DISTRIBUTE BY HOME (0)", "post DISTRIBUTE BY HOME (0)"]);
+}
+
+#[test]
+fn schemas_of_tenants_get_homes_in_different_replica_sets() {
+    let schema = |tenant| {
+        format!(
+            "CREATE SCHEMA t{tenant}; CREATE TABLE t{tenant}.account (id int PRIMARY KEY, n int);
+            CREATE TABLE t{tenant}.entry (id int PRIMARY KEY, account int);
+            INSERT INTO t{tenant}.account SELECT generate_series(1, 30), 0;"
+        )
+    };
+    let mut client = Client::new(true, &String::from_iter((0..8).map(schema)));
+    client.work(TRANSACTIONS, |id, rng| {
+        let (tenant, account) = (id % 8, rng.random_range(1..=30));
+        format!(
+            "UPDATE t{tenant}.account SET n = n + 1 WHERE id = {account};
+            INSERT INTO t{tenant}.entry VALUES ({id}, {account}); SELECT FROM t{tenant}.entry WHERE account = {account}"
+        )
+    });
+    let advice = client.follow(4);
+    let slot = |it: &PlacementAdvice| it.statement.split(['(', ')']).nth(1).unwrap().parse::<u16>().unwrap();
+    let mut tenants = [2, 0, 0, 0];
+    for pair in advice.chunks(2) {
+        assert_eq!((&pair[0].schema, slot(&pair[0])), (&pair[1].schema, slot(&pair[1])));
+        tenants[usize::from(slot(&pair[0]) % 4)] += 1;
+    }
+    assert_eq!(tenants, [2; 4]);
+}
+
+#[test]
+fn a_table_that_is_used_by_key_or_scanned_stays_hashed() {
+    let schema = "CREATE TABLE kv (id int PRIMARY KEY, n int); INSERT INTO kv SELECT generate_series(1, 100), 0;
+        CREATE TABLE fact (id int PRIMARY KEY); INSERT INTO fact SELECT generate_series(1, 4000)";
+    let mut client = Client::new(false, schema);
+    client.work(TRANSACTIONS, |id, rng| match id % 8 {
+        0 => format!("INSERT INTO fact SELECT 10 * {id} WHERE (SELECT sum(id) FROM fact) > 0"),
+        _ => format!("UPDATE kv SET n = n + 1 WHERE id = {}", rng.random_range(1..=100)),
+    });
+    assert_eq!(clauses(&client.advice(3)), [""; 0]);
+}
