@@ -74,7 +74,7 @@ pub(crate) async fn run(
     let semantics = context.grid_semantics();
     let mut editor =
         Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
-    editor.lock_targets(&ddl.change).await?;
+    editor.lock_targets(ddl).await?;
     let before = editor.catalog();
     if let Some(kind) = ddl.altered_view_kind() {
         editor.require_kind(kind, &ddl.change)?;
@@ -164,7 +164,10 @@ impl Editor<'_> {
     }
 
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
-        if let Some(change) = self.context.catalog.table_by_id(table.id).and_then(|old| old.successor.as_ref()) {
+        let old = self.context.catalog.table_by_id(table.id);
+        if old.is_some_and(|old| self.cancels_move(old)) {
+            table.successor.take_if(|successor| successor.is_automatic());
+        } else if let Some(change) = old.and_then(|old| old.successor.as_ref()) {
             let message =
                 format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)

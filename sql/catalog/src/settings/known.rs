@@ -160,6 +160,24 @@ pub(super) static KNOWN: &[Known] = &[
         "The database's option PLACEMENT when the session began: hash or auto.",
     ),
     known(
+        "quorate.placement_moves",
+        "off",
+        Kind::Word(&["off", "on", "duplicate"]),
+        "Set for a database with PLACEMENT auto, it makes the placement advisor move tables by itself.",
+    ),
+    known(
+        "quorate.placement_moves_period",
+        "300",
+        Kind::Int(1, 86_400),
+        "The seconds between two reviews of a database's placement.",
+    ),
+    known(
+        "quorate.placement_moves_rate",
+        "1000",
+        Kind::Int(1, 1_000_000_000),
+        "The transactions per second below which no table of a database moves by itself.",
+    ),
+    known(
         "quorate.work_memory",
         "0",
         Kind::Kilobytes,
@@ -188,6 +206,12 @@ pub(super) static KNOWN: &[Known] = &[
         "per_instance",
         Kind::Fixed,
         "The database's option SEQUENCES when the session began: ordered or per_instance.",
+    ),
+    known(
+        "quorate.table_locks",
+        "postgresql",
+        Kind::Word(&["postgresql", "writers"]),
+        "With writers, queries at READ COMMITTED neither wait for DDL nor make it wait.",
     ),
     known("quote_all_identifiers", "off", Kind::Bool, ACCEPTED),
     known("role", "none", Kind::Text, "The role that the session acts as."),
