@@ -35,6 +35,10 @@ fn group(ordinal: u32, group: &pb::PlacementGroup) -> String {
     };
     let columns = [text("Predicted"), number("Requests"), number("Two-phase"), number("Busiest set")];
     let costs = table::render(&columns, &[("now", group.now), ("after", group.after)].map(row));
-    let changes = group.changes.iter().map(|it| format!("{};\n  -- {}\n", it.statement, it.reason));
+    // A reason names columns, and a line break in a name would end the comment.
+    let changes = group
+        .changes
+        .iter()
+        .map(|it| format!("{};\n  -- {}\n", it.statement, it.reason.replace(char::is_control, " ")));
     format!("Group {ordinal}, from {} sampled transactions\n\n{costs}\n{}", group.samples, String::from_iter(changes))
 }

@@ -165,8 +165,11 @@ impl Editor<'_> {
 
     fn save(&mut self, mut table: Table) -> Result<(), Error> {
         let old = self.context.catalog.table_by_id(table.id);
-        if old.is_some_and(|old| self.cancels_move(old)) {
-            table.successor.take_if(|successor| successor.is_automatic());
+        if let Some(old) = old.filter(|old| self.cancels_move(old)) {
+            // Cancelling waits for the writers, which a change of privileges or comments must not do.
+            if **old != (Table { acl: old.acl.clone(), comments: old.comments.clone(), ..table.clone() }) {
+                table.successor.take_if(|successor| successor.is_automatic());
+            }
         } else if let Some(change) = old.and_then(|old| old.successor.as_ref()) {
             let message =
                 format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());

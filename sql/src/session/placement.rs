@@ -20,6 +20,7 @@ use crate::table_statistics::TableStatistics;
 
 /// A table is not moved again for this long, so that a changing workload cannot keep it moving.
 const REST: Duration = Duration::from_hours(24);
+const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '900ms'";
 /// A move needs this multiple of its table's size as free disk space.
 const SPACE_FACTOR: i64 = 2;
 
@@ -159,8 +160,11 @@ impl Session {
             if self.move_policy().await.is_none() {
                 return Ok(false);
             }
-            let mut script = self.script(&advice.statement)?;
-            while script.next(self).await?.is_some() {}
+            // A move that waits holds the table's DDL lock, and so would keep a user's DDL waiting too.
+            for statement in [LIMIT_LOCK_WAITS, &advice.statement] {
+                let mut script = self.script(statement)?;
+                while script.next(self).await?.is_some() {}
+            }
             reviews.moved.insert(advice.table, Instant::now());
             Ok(true)
         })

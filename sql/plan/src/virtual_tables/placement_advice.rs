@@ -8,7 +8,11 @@ use crate::statistics::advice::PlacementAdvice;
 pub(super) const TABLES: &[&Definition] = &[&PLACEMENT_ADVICE];
 
 fn visible(sources: &Sources<'_>) -> Result<Vec<PlacementAdvice>, Error> {
-    let (mut advice, rights) = (sources.others.placement_advice()?, sources.rights);
+    let rights = sources.rights;
+    if !rights.inherited.contains(READ_ALL_STATS) && !sources.tables().any(|table| rights.owns(&table.acl)) {
+        return Ok(Vec::new());
+    }
+    let mut advice = sources.others.placement_advice()?;
     let owns = |id| sources.catalog.table_by_id(id).is_some_and(|table| rights.owns(&table.acl));
     advice.retain(|it| rights.inherited.contains(READ_ALL_STATS) || owns(it.table));
     Ok(advice)

@@ -28,6 +28,7 @@ fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
     match &ddl.change {
         Change::AlterTable { operations, .. } => operations.iter().any(concerns_readers),
         Change::Drop { .. } => !ddl.concurrently,
+        Change::Refresh { with_data, .. } => !with_data,
         Change::Truncate { .. }
         | Change::Rename { .. }
         | Change::SetSchema { .. }
@@ -48,8 +49,8 @@ impl Editor<'_> {
             if targets == locked || targets.is_empty() {
                 let affected = self.affected_tables(change, targets);
                 self.transaction.exclude_readers(if excludes_readers(ddl, self.alone) { &affected } else { &[] });
-                self.cancel_moves(&affected)?;
-                return Ok(());
+                let keeps_moves = matches!(change, Change::Grant(_) | Change::Comment(..));
+                return if keeps_moves { Ok(()) } else { self.cancel_moves(&affected) };
             }
             self.context.catalog = locked_catalog(self.transaction, &targets).await?;
             (self.published, locked) = (self.context.catalog.stamp(), targets);

@@ -38,7 +38,7 @@ impl Editor<'_> {
         let catalog = self.catalog();
         let tables = ids.iter().filter_map(|id| catalog.table_by_id(*id));
         let moving = Vec::from_iter(tables.filter(|table| self.cancels_move(table)));
-        moving.into_iter().try_for_each(|table| self.edit(table.id, |_| {}))
+        moving.into_iter().try_for_each(|table| self.edit(table.id, |table| table.successor = None))
     }
 
     /// The home that DISTRIBUTE BY HOME gives a table.
