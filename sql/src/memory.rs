@@ -9,6 +9,7 @@ mod ddl;
 mod gateways;
 mod locks;
 mod marks;
+mod options;
 mod pages;
 mod past;
 
@@ -148,21 +149,6 @@ impl MemoryDatabase {
     pub fn secure(&self) {
         let state = &mut *lock(&self.state);
         state.roles = Arc::new(Roles { seed: Some(rand::random::<[u8; 16]>().into()), ..(*state.roles).clone() });
-    }
-
-    /// Sets the database's option PLACEMENT, which at first is `hash`.
-    pub fn set_auto_placement(&self, is_auto: bool) {
-        lock(&self.state).has_auto_placement = is_auto;
-    }
-
-    /// Sets the default collation, before the first table is created.
-    pub fn set_default_collation(&self, name: &str) {
-        lock(&self.state).collation = Some(name.into());
-    }
-
-    /// Sets the feature level that sessions see, which at first is above all.
-    pub fn set_feature_level(&self, level: u32) {
-        lock(&self.state).feature_level = level;
     }
 
     /// Leaves out a safeguard of concurrent DDL.

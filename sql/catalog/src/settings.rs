@@ -637,7 +637,7 @@ impl Values {
                 self.texts.insert(name.to_owned(), value.to_owned());
                 return Ok(());
             }
-            return Err(unknown(name));
+            return Err(unknown_setting(name));
         };
         let invalid = || {
             Error::new(
@@ -763,7 +763,7 @@ impl Values {
 
     fn reset(&mut self, name: &str, initial: &Values) -> Result<(), Error> {
         if find(name).is_none() && !name.contains('.') {
-            return Err(unknown(name));
+            return Err(unknown_setting(name));
         }
         match initial.texts.get(name) {
             Some(text) if find(name).is_some_and(|known| known.kind != Kind::Fixed) => self.set(name, &text.clone())?,
@@ -781,13 +781,9 @@ impl Values {
     }
 }
 
-fn unknown(name: &str) -> Error {
-    Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
-}
-
-/// `unrecognized configuration parameter`, for SHOW.
+/// The error for a name that is no setting.
 pub fn unknown_setting(name: &str) -> Error {
-    unknown(name)
+    Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
 fn boolean(text: &str) -> Option<bool> {

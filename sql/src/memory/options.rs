@@ -1,0 +1,20 @@
+//! The options of the database in memory, which tests set.
+
+use super::{MemoryDatabase, lock};
+
+impl MemoryDatabase {
+    /// Sets the database's option PLACEMENT, which at first is `hash`.
+    pub fn set_auto_placement(&self, is_auto: bool) {
+        lock(&self.state).has_auto_placement = is_auto;
+    }
+
+    /// Sets the default collation, before the first table is created.
+    pub fn set_default_collation(&self, name: &str) {
+        lock(&self.state).collation = Some(name.into());
+    }
+
+    /// Sets the feature level that sessions see, which at first is above all.
+    pub fn set_feature_level(&self, level: u32) {
+        lock(&self.state).feature_level = level;
+    }
+}
