@@ -64,7 +64,6 @@ use statement::End;
 use transaction::{Block, Open};
 
 use crate::catalog::SearchPath;
-use crate::context::EvalContext;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};

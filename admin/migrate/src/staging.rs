@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::locale::Locale;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
-use crate::session::{Session, identifier, literal};
+use crate::session::{Session, identifier};
 use crate::{Error, say};
 
 pub(crate) const SIDE: &str = "target";

@@ -260,6 +260,7 @@ impl Doubt {
                 Box::pin(Exclusion::new(table, &index, context)?.conflicting(values, transaction)).await?
             }
             Some((table, Constraint::Key(index))) => duplicated(table, &index, values, transaction).await?,
+            Some((_, Constraint::Foreign(key))) if key.is_unenforced => Vec::new(),
             Some(_) => {
                 let link = context.catalog.link(self.table, self.constraint)?;
                 find_parents(&context.catalog, link, values, !self.of_parent, transaction).await?

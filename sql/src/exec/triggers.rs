@@ -207,9 +207,9 @@ impl Triggers {
             if !self.fires(at, (time, event), [old, given], run, transaction).await? {
                 continue;
             }
-            let assigned = self.target.triggers.as_ref().map_or(&[][..], |bound| &bound.assigned);
+
             let firing = firing(table, trigger, event, old, given);
-            let Some(returned) = call_assigning(firing, assigned, run, transaction).await? else {
+            let Some(returned) = call_assigning(firing, &self.assigned, run, transaction).await? else {
                 return Ok(false);
             };
             if returned.len() != table.columns.len() {
@@ -300,7 +300,7 @@ async fn call<'a>(
     call_assigning(call, &[], run, transaction).await
 }
 
-/// Calls the function of a trigger. `assigned` has the positions of the columns that an UPDATE names.
+/// Calls the function of a trigger. `assigned` has the ids of the columns that an UPDATE names.
 async fn call_assigning<'a>(
     call: TriggerCall<'a>,
     assigned: &[usize],

@@ -542,7 +542,7 @@ impl Type {
         self.extended().is_some_and(|kind| kind != Extended::Regconfig) && self.category() == Category::Numeric
     }
 
-    /// Whether its values, or their elements or fields, may be bare OIDs whose text is a name that only the catalog knows.
+    /// Whether its values may be, or contain, bare OIDs whose text is a name that only the catalog knows.
     pub fn is_named_by_catalog(&self) -> bool {
         // A record can nest far deeper than the stack allows.
         let mut pending = Vec::new();

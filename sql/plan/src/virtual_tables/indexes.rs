@@ -52,7 +52,8 @@ system_table! {
         "indislive" "bool" = true;
         "indisreplident" "bool" = false;
         "indkey" "int2vector" = column_numbers(&index);
-        "indcollation" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| super::collations::of_key(table, part)));
+        "indcollation" "oidvector" =
+            vector(Extended::OidVector, index.keys.iter().map(|part| super::collations::of_key(table, part)));
         "indclass" "oidvector" = vector(Extended::OidVector, index.keys.iter().map(|part| Value::Oid(index.operator_class(part).map_or_else(|| server::operator_class(part), |class| class.oid))));
         "indoption" "int2vector" = vector(Extended::Int2Vector, index.keys.iter().map(options));
         "indexprs" "text" = expressions(sources, table, &index);

@@ -147,7 +147,9 @@ fn notify(session: &StatementContext, message: String) {
 
 /// Whether an error is about a value, and not about the format of its line.
 fn is_invalid_value(error: &Error) -> bool {
-    error.code.class() == "22" && error.code != SqlState::BAD_COPY_FILE_FORMAT
+    // Types such as `tsquery` and `regclass` report bad input as a syntax error or an unknown name.
+    let of_names = [SqlState::SYNTAX_ERROR, SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_OBJECT];
+    (error.code.class() == "22" && error.code != SqlState::BAD_COPY_FILE_FORMAT) || of_names.contains(&error.code)
 }
 
 /// Reports the last of the `skipped` rows. `field` is as in a [`Failure`]. Errors: 22P02 beyond REJECT_LIMIT.

@@ -145,13 +145,13 @@ impl Editor<'_> {
             let nonlocal = table.columns.iter().filter(|column| !local_columns.contains(&column.name));
             table.inheritance.nonlocal_columns = nonlocal.map(|column| column.id as u32).collect();
         })?;
-        for parent in parents {
-            for check in parent.inheritable_checks() {
-                self.pass_check(id, &crate::catalog::Check { valid: !check.is_unenforced, ..check.clone() }).await?;
-            }
-            self.link_to_parent(id, parent)?;
+        // An enforced check also stands for an equal one that is not, so it comes first.
+        let mut checks = Vec::from_iter(parents.iter().flat_map(|parent| parent.inheritable_checks()));
+        checks.sort_by_key(|check| check.is_unenforced);
+        for check in checks {
+            self.pass_check(id, &crate::catalog::Check { valid: !check.is_unenforced, ..check.clone() }).await?;
         }
-        Ok(())
+        parents.iter().try_for_each(|parent| self.link_to_parent(id, parent))
     }
 
     /// Gives a child a parent's check, unless it has an equal one. Returns whether it is new.

@@ -326,6 +326,12 @@ impl Editor<'_> {
                 }
                 AlterOperation::RenameConstraint { from, to } => self.rename_constraint(id, from, to)?,
                 AlterOperation::AlterConstraint { name, timing, is_enforced } => {
+                    let table = self.table(id);
+                    if is_enforced.is_some() && table.inherited_from(table.find_constraint(name)?.id()).is_some() {
+                        let message = format!("cannot alter constraint \"{name}\" on relation \"{}\"", table.name);
+                        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                            .with_hint("You may alter the constraint it derives from instead."));
+                    }
                     Box::pin(self.alter_foreign_key(id, name, *timing, *is_enforced)).await?
                 }
                 AlterOperation::ValidateConstraint(name) => self.validate_constraint(id, name).await?,

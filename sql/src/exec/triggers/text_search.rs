@@ -41,7 +41,7 @@ pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize]) -> Resul
     };
     let texts = texts.iter().map(|name| column(name, "a character", &|ty| ty.is_string()));
     let (texts, mut row) = (texts.collect::<Result<Vec<_>, _>>()?, new.to_vec());
-    if call.old.is_none() || texts.iter().any(|at| assigned.contains(at)) {
+    if call.old.is_none() || texts.iter().any(|at| assigned.contains(&call.table.columns[*at].id)) {
         row[vector] = Value::of(vector_of_texts(config, texts.iter().filter_map(|at| new[*at].as_str()))?);
     }
     Ok(row)

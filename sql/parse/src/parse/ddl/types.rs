@@ -89,6 +89,7 @@ pub enum DomainChange {
 fn require_check(constraint: &ConstraintDefinition) -> Result<(), Error> {
     let kind = match constraint.rule {
         Rule::NotNull(_) => "NOT NULL",
+        Rule::Check(_) if constraint.is_unenforced => "NOT ENFORCED",
         Rule::Check(_) if constraint.timing == Timing::NotDeferrable => return Ok(()),
         Rule::Check(_) => return Err(Error::unsupported("a deferrable constraint on a domain", "")),
         Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) => "primary key",

@@ -246,7 +246,17 @@ fn call(parser: &mut Parser, form: JsonForm) -> Parsed<Expr> {
         let ty = returning(parser)?;
         parser.expect_token(&Token::RParen)?;
         let Some(data_type) = ty else { return Ok(expr) };
-        return Ok(Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(expr), data_type, format: None });
+        if matches!(
+            data_type,
+            ast::DataType::JSON | ast::DataType::JSONB | ast::DataType::Text | ast::DataType::Custom(..)
+        ) {
+            return Ok(Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(expr), data_type, format: None });
+        }
+        // A cast would truncate the text.
+        let args = vec![ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr))];
+        let clauses = vec![FunctionArgumentClause::JsonReturningClause(ast::JsonReturningClause { data_type })];
+        let list = FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment: None, args, clauses });
+        return Ok(Expr::Function(call_of(vec![ast::Ident::new("JSON_SERIALIZE")], list)));
     }
     let (mut args, mut clauses) = (Vec::new(), Vec::new());
     if first != Keyword::RETURNING && parser.peek_token_ref().token != Token::RParen {

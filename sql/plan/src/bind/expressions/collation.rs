@@ -95,7 +95,7 @@ impl Collation {
             return if left.is_explicit { self.clone() } else { other.clone() };
         }
         // Released versions let a column's ICU collation win over "C", where PostgreSQL fails.
-        if !left.is_explicit && !(left.is_icu && right.is_icu) {
+        if !(left.is_explicit || (left.is_icu && right.is_icu)) {
             return if left.is_icu { self.clone() } else { other.clone() };
         }
         let mut names = left.conflict.iter().chain([&right.name]).chain(&right.conflict);
@@ -256,7 +256,10 @@ impl Binder<'_> {
 
     /// `operand COLLATE name`
     pub(crate) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<Typed, Error> {
-        let name = collation_name(name)?;
+        let (written, name) = (name, collation_name(name)?);
+        if written.0.last().and_then(|part| part.as_ident()).is_some_and(|part| crate::parse::fold(part) != name) {
+            self.require_level_to_store(4, format_args!("the collation {written}"))?;
+        }
         let operand = self.expression(operand)?;
         let is_icu = icu_collation(Some(&name), &operand.ty)?.is_some();
         if is_icu {

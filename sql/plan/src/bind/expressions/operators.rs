@@ -141,7 +141,7 @@ impl Binder<'_> {
             }
             ast::Expr::AnyOp { left, compare_op: op @ BinaryOperator::Eq, right, .. }
             | ast::Expr::AllOp { left, compare_op: op @ BinaryOperator::NotEq, right }
-                if matches!(unnested(right), ast::Expr::Subquery(query) if has_several_columns(query) || row_items(left).is_some_and(|items| items.len() == 1)) =>
+                if matches!(unnested(right), ast::Expr::Subquery(query) if compares_fields(left, query)) =>
             {
                 let ast::Expr::Subquery(query) = unnested(right) else { unreachable!("the guard has checked it") };
                 self.in_subquery(left, query, *op == BinaryOperator::NotEq)
@@ -629,6 +629,11 @@ impl Binder<'_> {
             Type::Bool,
         ))
     }
+}
+
+/// Whether `left = ANY (query)` compares the fields of a row with the query's columns.
+fn compares_fields(left: &ast::Expr, query: &ast::Query) -> bool {
+    has_several_columns(query) || row_items(left).is_some_and(|items| items.len() == 1)
 }
 
 fn is_ordering(op: BinaryOp) -> bool {
