@@ -127,10 +127,15 @@ impl Reader<'_> {
 
     /// `{PRIMARY KEY | UNIQUE} (a, b WITHOUT OVERLAPS)`, if it comes next.
     fn temporal_key(&mut self) -> Result<Option<Rule>, Stop> {
-        let ahead = (0..).map(|n| self.parser.peek_nth_token_ref(n));
+        if !self.sees("PRIMARY") && !self.sees("UNIQUE") {
+            return Ok(None);
+        }
+        // Peeking takes time in proportion to the distance.
+        let token = |n: usize| self.parser.token_at(self.parser.index() + n);
+        let ahead = (0..).map(token);
         let last =
             ahead.take_while(|token| !matches!(token.token, Token::RParen | Token::EOF)).count().saturating_sub(2);
-        let has = |n, word| is_word(self.parser.peek_nth_token_ref(last + n), word);
+        let has = |n, word| is_word(token(last + n), word);
         if !has(0, "WITHOUT") || !has(1, "OVERLAPS") {
             return Ok(None);
         }
