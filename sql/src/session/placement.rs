@@ -90,7 +90,7 @@ impl Session {
     /// number of them.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn placement_advice(&mut self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<Vec<PlacementAdvice>, Error>> {
         Box::pin(async move { self.advise(&Constraints { sets, ..Constraints::NONE }).await })
     }
@@ -119,7 +119,7 @@ impl Session {
     /// reads nothing from storage while the database is idle.
     ///
     /// # Errors
-    /// Those of transactions.
+    /// The errors of the transactions that it runs.
     pub fn review_placement<'a>(
         &'a mut self,
         reviews: &'a mut PlacementReviews,
@@ -149,7 +149,7 @@ impl Session {
     /// Makes one move, in a session without a process id. Returns `false` if automatic moves were paused meanwhile.
     ///
     /// # Errors
-    /// Those of ALTER TABLE; 55000 if a user's DDL has cancelled the move.
+    /// The errors of ALTER TABLE; 55000 if a user's DDL has cancelled the move.
     pub fn follow_advice<'a>(
         &'a mut self,
         advice: &'a PlacementAdvice,
