@@ -27,6 +27,8 @@ const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET In
     SET extra_float_digits = 1; SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0; \
     SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0; SET row_security = off";
 
+const IMPORT_RETRIES: u32 = 4;
+
 /// Why nothing was exported or imported. The texts are for operators.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -61,6 +63,15 @@ fn said(error: &tokio_postgres::Error) -> String {
 }
 
 impl Error {
+    /// Whether the transaction certainly had no effect, and may succeed if it is retried.
+    fn is_rolled_back(&self) -> bool {
+        match self {
+            Error::File { why, .. } => why.is_rolled_back(),
+            Error::Database(error) => error.code().is_some_and(|code| matches!(code.code(), "40001" | "40P01")),
+            _ => false,
+        }
+    }
+
     fn about(self, path: &Path) -> Error {
         Error::File { path: path.to_owned(), why: Box::new(self) }
     }
@@ -114,9 +125,28 @@ pub async fn export(
 /// Adds the rows of a file, or of those in a directory, to the tables whose names they have: parents before their children. Then the sequences of these go
 /// on behind their columns. With tables `named`, only their files are read; a single file goes into the one that is named.
 ///
+/// The transaction is retried after a conflict or a change of leader.
+///
 /// # Errors
 /// Any; no row is added then, unless the error says that the outcome of the commit is unknown.
 pub async fn import(
+    client: &Client,
+    from: &Path,
+    named: &[String],
+    options: &CsvOptions,
+) -> Result<Vec<Transferred>, Error> {
+    // A pipe cannot be read again.
+    let retries = if from.is_file() || from.is_dir() { IMPORT_RETRIES } else { 0 };
+    for _ in 0..retries {
+        match import_once(client, from, named, options).await {
+            Err(error) if error.is_rolled_back() => client.batch_execute("ROLLBACK").await?,
+            result => return result,
+        }
+    }
+    import_once(client, from, named, options).await
+}
+
+async fn import_once(
     client: &Client,
     from: &Path,
     named: &[String],
@@ -171,7 +201,7 @@ async fn import_csv(
 
 /// Replaces COPY's row number in an error with the line of the file.
 fn with_file_line(error: &Error, input: &csv::Input) -> Option<Error> {
-    let Error::Database(cause) = error else { return None };
+    let (Error::Database(cause), false) = (error, error.is_rolled_back()) else { return None };
     let context = cause.as_db_error()?.where_()?.lines().find(|line| line.starts_with("COPY "))?;
     let (table, rest) = context.split_once(", line ")?;
     let (row, rest) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len()));

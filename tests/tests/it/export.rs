@@ -1,6 +1,6 @@
 //! Tables go to files for other tools and come back as they were; a file that is wrong changes nothing.
 
-use quorate_tests::grid::Grid;
+use quorate_tests::grid::{Grid, Options};
 
 use crate::distribution::refused;
 
@@ -100,5 +100,24 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
         grid.admin().must(&format!("dbImport demo -from {directory}")).await;
         assert_eq!(session.number("SELECT sum(n) FROM base").await.unwrap(), 11, "{format}");
     }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_is_retried_after_a_serialization_failure() {
+    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    let (mut session, folder) = (grid.session(1), tempfile::tempdir().unwrap());
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE attempts; \
+        CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+            IF NEW.id = 2 AND nextval('attempts') < 3 OR NEW.id = 3 THEN RAISE serialization_failure; END IF; \
+            RETURN NEW; END $$; \
+        CREATE TRIGGER fail BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION fail()";
+    session.batch(schema).await.unwrap();
+    let import = format!("dbImport demo -from {}", folder.path().display());
+    std::fs::write(folder.path().join("t.csv"), "id\n1\n2\n").unwrap();
+    grid.admin().must(&import).await;
+    std::fs::write(folder.path().join("t.csv"), "id\n3\n").unwrap();
+    refused(&grid, &import, "40001").await;
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 2);
     grid.finish().await;
 }
