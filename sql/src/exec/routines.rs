@@ -25,7 +25,7 @@ use futures::future::BoxFuture;
 
 pub(crate) use cursors::{CursorMove, DeclaredCursor, Position};
 pub(crate) use invocation::Invocation;
-pub(crate) use nested::{Executed, NestedRows, NestedStatement};
+pub(crate) use nested::{Executed, NestedRows, NestedStatement, Suspended};
 pub(crate) use no_tables::NoTables;
 pub(crate) use read_points::ReadPoint;
 pub(crate) use state::{Nesting, RoutineState, TopLevel};

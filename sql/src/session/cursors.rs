@@ -5,6 +5,9 @@
 //! spooled before the commit. If the disk is full (53100), the cursor stays as it was. After an error of its query, a
 //! cursor can only be closed.
 //!
+//! A VOLATILE routine has to see the changes that are made before its row is fetched. A query that calls one is
+//! therefore spooled only before DDL, and otherwise reads as of a mark in the transaction's writes.
+//!
 //! Rows carry the keys of their stored rows behind the visible columns until they are fetched, for WHERE CURRENT OF. A
 //! FOR UPDATE or FOR SHARE cursor skips a row that the transaction has changed by then.
 
@@ -108,6 +111,7 @@ impl Session {
                 .with_hint("Use FETCH with NEXT, FORWARD, a positive count or ALL."));
         };
         if let Some(columns) = self.remembered.routines.cursor_columns(&fetch.cursor) {
+            Box::pin(self.compute_cursor_rows(&fetch.cursor, count)).await?;
             let rows = self.remembered.routines.fetch(&fetch.cursor, count)?;
             return Ok(if fetch.moves {
                 Execution::Done(CommandTag::counted("MOVE", rows.len() as u64))
@@ -199,10 +203,22 @@ impl Session {
 
     /// Before a statement that may change what cursors are about to read.
     pub(super) async fn settle_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
-        let changes = statement.may_change() && self.cursors.values().any(|cursor| !cursor.rows.is_read());
-        let read = if changes { self.read_cursors(|_| true).await } else { Ok(()) };
+        let read = if statement.may_change() { self.isolate_cursors(statement).await } else { Ok(()) };
         self.remembered.cursor_rows.begin_statement(self.savepoints_made() + 1);
         read
+    }
+
+    async fn isolate_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
+        let is_ddl = matches!(statement, Statement::Ddl(_));
+        self.read_cursors(|cursor| is_ddl || !cursor.rows.calls_volatile()).await?;
+        if is_ddl {
+            for name in self.remembered.routines.suspended_cursors() {
+                self.compute_cursor_rows(&name, u64::MAX).await?;
+            }
+        } else if let Some(open) = &mut self.open {
+            self.remembered.routines.mark_suspended(&mut *open.transaction);
+        }
+        Ok(())
     }
 
     /// Before a commit: cursors that outlive it need the transaction no more.

@@ -299,7 +299,7 @@ impl Session {
         end: End,
         hold: usize,
     ) -> Result<Execution, Error> {
-        if !self.cursors.is_empty() {
+        if !self.cursors.is_empty() || !self.remembered.routines.suspended_cursors().is_empty() {
             Box::pin(self.settle_cursors(&compiled.parsed.statement)).await?;
         }
         let commits = end == End::Commit && self.block == Block::None;

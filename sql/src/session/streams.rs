@@ -17,7 +17,7 @@ use crate::answer::{Column, CommandTag};
 use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
-use crate::exec::routines::{ReadPoint, TopLevel};
+use crate::exec::routines::{CursorMove, ReadPoint, Suspended, TopLevel};
 use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::valid;
 use crate::exec::{Frame, Reader, Run, SelectStream};
@@ -53,6 +53,20 @@ pub(super) struct Live {
     pub(super) view: Option<DetachedView>,
     pub(super) top_level: Arc<TopLevel>,
     pub(super) point: Option<Arc<ReadPoint>>,
+}
+
+async fn next_batch(
+    run: &Run,
+    stream: &mut SelectStream,
+    open: &mut Open,
+    demand: usize,
+) -> Result<Option<Vec<Row>>, Error> {
+    let Body::Select(select) = &run.plan.body else { return Err(Error::internal("a row stream has no query")) };
+    match stream.pull(select, &Frame::new(run), &mut Reader::Direct(&mut *open.transaction), demand).await {
+        Ok(None) => open.transaction.end_statement().await.map(|()| None),
+        Ok(batch) => Ok(batch),
+        Err(error) => Err(valid(error, &mut *open.transaction).await),
+    }
 }
 
 /// Rows of a statement.
@@ -153,14 +167,8 @@ impl RowStream {
             let Some(mut more) = self.more.take() else { return Ok(None) };
             let (run, stream, live) = &mut *more;
             let batch = session.continued(live, async |open: &mut Open| {
-                let plan = run.plan.clone();
-                let Body::Select(select) = &plan.body else { return Err(Error::internal("rows of what is no query")) };
-                let demand = if plan.effects.has_effects_per_row() { max_rows } else { usize::MAX };
-                match stream.pull(select, &Frame::new(run), &mut Reader::Direct(&mut *open.transaction), demand).await {
-                    Ok(None) => open.transaction.end_statement().await.map(|()| None),
-                    Ok(batch) => Ok(batch),
-                    Err(error) => Err(valid(error, &mut *open.transaction).await),
-                }
+                let demand = if run.plan.effects.has_effects_per_row() { max_rows } else { usize::MAX };
+                next_batch(run, stream, open, demand).await
             });
             // Boxed, since most results are complete before this is asked.
             let batch = Box::pin(batch).await?;
@@ -246,6 +254,11 @@ impl RowStream {
     /// Whether its query has ended, so that all remaining rows are in memory or spooled.
     pub(super) fn is_read(&self) -> bool {
         self.more.is_none()
+    }
+
+    /// Whether its query is in progress and calls a VOLATILE routine.
+    pub(super) fn calls_volatile(&self) -> bool {
+        self.more.as_ref().is_some_and(|more| more.0.plan.effects.calls_volatile)
     }
 
     /// How long the statement that goes on with it may take.
@@ -459,6 +472,29 @@ impl Script {
 }
 
 impl Session {
+    /// Computes the next `count` rows of a cursor that a routine has opened, if it does not have them yet.
+    pub(super) async fn compute_cursor_rows(&mut self, name: &str, count: u64) -> Result<(), Error> {
+        let movement = CursorMove::Forward(count);
+        while let Some((mut query, missing)) = self.remembered.routines.take_cursor_query(name, movement)? {
+            let Suspended { run, stream, view } = &mut *query;
+            run.context.top_level = Arc::new(TopLevel::new(self.settings.mark()));
+            let mut live = Live {
+                serial: self.open.as_ref().map_or(0, |open| open.serial),
+                deadline: self.deadline(),
+                commits: false,
+                partial: false,
+                view: view.take(),
+                top_level: run.context.top_level.clone(),
+                point: run.context.nesting.point.clone(),
+            };
+            let batch = self.continued(&mut live, async |open: &mut Open| next_batch(run, stream, open, missing).await);
+            let rows = Box::pin(batch).await?;
+            *view = live.view;
+            self.remembered.routines.add_cursor_rows(name, query, rows)?;
+        }
+        Ok(())
+    }
+
     /// Goes on with a statement that was half done, in its transaction.
     async fn continued<T>(
         &mut self,

@@ -1,12 +1,13 @@
 //! The named cursors that routines open. The session can fetch from them too, until their transaction ends.
 //!
 //! Their rows are read when they are opened, so they keep no snapshot, can scroll, and are cheap to rewind for a retry.
+//! Only a query that calls a VOLATILE routine is suspended instead, and computes each row when it is first reached.
 
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 
-use super::nested::NestedStatement;
+use super::nested::{NestedStatement, Suspended};
 use super::{Invocation, RoutineState};
 use crate::answer::Column;
 use crate::bind::variables::RoutineScope;
@@ -67,6 +68,9 @@ struct Cursor {
     columns: Arc<[Column]>,
     /// The keys of their stored rows follow the columns.
     rows: Arc<Vec<Row>>,
+    /// The query, if it has more rows. It is taken out of its cell to run and gets a new one afterwards, so the cell is
+    /// empty after an error, and in a checkpoint that the query has moved on from.
+    rest: Option<Arc<Mutex<Option<Box<Suspended>>>>>,
     /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
     position: usize,
     /// The position at which another row got the key of the current one.
@@ -77,6 +81,19 @@ struct Cursor {
 }
 
 impl Cursor {
+    /// The number of rows that have yet to be computed before it can move.
+    fn rows_missing(&self, movement: CursorMove) -> usize {
+        let from = self.position as i128;
+        let target = match movement {
+            CursorMove::Forward(count) => from + i128::from(count),
+            CursorMove::Backward(_) => 0,
+            CursorMove::Absolute(..0) => return usize::MAX,
+            CursorMove::Absolute(row) => i128::from(row),
+            CursorMove::Relative(offset) => from + i128::from(offset),
+        };
+        usize::try_from((target - self.rows.len() as i128).max(0)).unwrap_or(usize::MAX)
+    }
+
     /// Returns the indexes of the rows that it passes. A jump passes only the row that it lands on.
     fn advance(&mut self, movement: CursorMove) -> Result<Range<usize>, Error> {
         let (from, after_last) = (self.position as i128, self.rows.len() as i128 + 1);
@@ -208,7 +225,45 @@ impl RoutineState {
         self.state_if_used()?.cursors.open.get(name).map(|cursor| cursor.columns.clone())
     }
 
-    /// The session's FETCH FORWARD. Errors: 34000.
+    /// The names of the cursors whose queries can still run.
+    pub(crate) fn suspended_cursors(&self) -> Vec<String> {
+        let Some(state) = self.state_if_used() else { return Vec::new() };
+        let can_run = |cursor: &Cursor| cursor.rest.as_ref().is_some_and(|rest| locked(rest).is_some());
+        state.cursors.open.iter().filter(|(_, cursor)| can_run(cursor)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Takes a cursor's query if the movement needs more of its rows, with their number. The caller runs it, and passes
+    /// the result to [`Self::add_cursor_rows`]. Errors: 34000, 55000.
+    pub(crate) fn take_cursor_query(
+        &self,
+        name: &str,
+        movement: CursorMove,
+    ) -> Result<Option<(Box<Suspended>, usize)>, Error> {
+        let cursors = &mut self.state().cursors;
+        let cursor = cursors.find(name)?;
+        let (Some(rest), missing @ 1..) = (&cursor.rest, cursor.rows_missing(movement)) else { return Ok(None) };
+        let query = locked(rest).take().ok_or_else(|| {
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
+                .with_hint("The cursor's query failed earlier, or is running. Close the cursor and open it again.")
+        })?;
+        Ok(Some((query, missing)))
+    }
+
+    /// Returns a query to its cursor, with its next rows; `None` if it has ended. Errors: 34000, 53200.
+    pub(crate) fn add_cursor_rows(
+        &self,
+        name: &str,
+        query: Box<Suspended>,
+        rows: Option<Vec<Row>>,
+    ) -> Result<(), Error> {
+        let cursors = &mut self.state().cursors;
+        let cursor = cursors.find(name)?;
+        cursor.rest = rows.is_some().then(|| Arc::new(Mutex::new(Some(query))));
+        Arc::make_mut(&mut cursor.rows).extend(rows.into_iter().flatten());
+        Ok(quorate_budget::check()?)
+    }
+
+    /// The session's FETCH FORWARD, after the rows have been computed. Errors: 34000.
     pub(crate) fn fetch(&self, name: &str, count: u64) -> Result<Vec<Row>, Error> {
         let cursors = &mut self.state().cursors;
         let cursor = cursors.find(name)?;
@@ -242,7 +297,8 @@ impl Invocation<'_> {
         name.into_iter().try_for_each(|name| self.routines().state().cursors.refuse_duplicate(name))?;
         statement.use_for_cursor();
         let columns = self.columns_to_open(statement, scope).await?;
-        let rows = Arc::new(self.execute(statement, scope, None).await?.rows);
+        let (rows, rest) = self.start_cursor(statement, scope).await?;
+        let (rows, rest) = (Arc::new(rows), rest.map(|query| Arc::new(Mutex::new(Some(query)))));
         let (savepoints, cursors) = (self.routines().savepoints_made(), &mut self.routines().state().cursors);
         if cursors.open.len() >= CURSORS_MAX {
             let message = format!("routines may have at most {CURSORS_MAX} open cursors");
@@ -256,19 +312,38 @@ impl Invocation<'_> {
             str::to_owned,
         );
         cursors.refuse_duplicate(&name)?;
-        let cursor =
-            Cursor { columns, rows, position: 0, replaced_at: None, may_scroll: scroll != Some(false), savepoints };
+        let cursor = Cursor {
+            columns,
+            rows,
+            rest,
+            position: 0,
+            replaced_at: None,
+            may_scroll: scroll != Some(false),
+            savepoints,
+        };
         cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }
 
+    /// Computes the rows that a movement reaches, if the cursor does not have them yet.
+    pub(super) async fn compute_cursor_rows(&mut self, name: &str, movement: CursorMove) -> Result<(), Error> {
+        while let Some((mut query, missing)) = self.routines().take_cursor_query(name, movement)? {
+            // An earlier statement may have opened the cursor.
+            query.run.context.top_level = self.context.top_level.clone();
+            let rows = Box::pin(self.resume(&mut query, missing)).await?;
+            self.routines().add_cursor_rows(name, query, rows)?;
+        }
+        Ok(())
+    }
+
     /// FETCH and MOVE. Returns the columns, the last row that was reached, and the number of rows.
     #[allow(clippy::type_complexity, reason = "the callers take the three parts apart at once")]
-    pub(crate) fn move_cursor(
+    pub(crate) async fn move_cursor(
         &mut self,
         name: &str,
         movement: CursorMove,
     ) -> Result<(Arc<[Column]>, Option<Row>, u64), Error> {
+        self.compute_cursor_rows(name, movement).await?;
         let cursors = &mut self.routines().state().cursors;
         let cursor = cursors.find(name)?;
         let passed = cursor.advance(movement)?;
@@ -292,6 +367,7 @@ mod tests {
         Cursor {
             columns: Arc::from([]),
             rows: Arc::new(vec![Row::new(); 3]),
+            rest: None,
             position: 0,
             replaced_at: None,
             may_scroll,

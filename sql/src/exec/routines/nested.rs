@@ -60,10 +60,12 @@ pub(crate) struct NestedRows {
     rest: Option<Box<Suspended>>,
 }
 
-struct Suspended {
-    run: Run,
-    stream: Box<SelectStream>,
-    view: Option<DetachedView>,
+/// A query that has more rows to return.
+pub(crate) struct Suspended {
+    pub run: Run,
+    pub stream: Box<SelectStream>,
+    /// Its read view, if it has its own.
+    pub view: Option<DetachedView>,
 }
 
 /// The part of a query's result that is read at once.
@@ -75,6 +77,8 @@ enum Wanted {
     Count,
     /// The rest is left for a loop to fetch.
     Prefetch,
+    /// All rows are left for a cursor to fetch.
+    Nothing,
 }
 
 impl NestedStatement {
@@ -225,6 +229,20 @@ impl Invocation<'_> {
         Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready: executed.rows.into_iter(), rest })
     }
 
+    /// Starts the query of a cursor. Returns all its rows, or the query itself if it calls a VOLATILE routine: that has
+    /// to see the changes that are made before its row is fetched.
+    pub(super) async fn start_cursor(
+        &mut self,
+        statement: &NestedStatement,
+        scope: RoutineScope<'_>,
+    ) -> Result<(Vec<Row>, Option<Box<Suspended>>), Error> {
+        let (plan, nesting) = (self.plan(statement, scope).await?, &self.context.nesting);
+        let may_suspend = !(nesting.shares_snapshot || nesting.has_no_tables);
+        let wanted = if may_suspend && plan.effects.calls_volatile { Wanted::Nothing } else { Wanted::All };
+        let (executed, rest) = Box::pin(self.run(statement, scope, wanted)).await?;
+        Ok((executed.rows, rest))
+    }
+
     /// `None` after the last row.
     pub(crate) async fn next_row(&mut self, rows: &mut NestedRows) -> Result<Option<Row>, Error> {
         loop {
@@ -232,13 +250,14 @@ impl Invocation<'_> {
                 return Ok(Some(row));
             }
             let Some(mut rest) = rows.rest.take() else { return Ok(None) };
-            if let Some(batch) = Box::pin(self.resume(&mut rest)).await? {
+            let demand = if is_fetched_lazily(&rest.run.plan) { LATER_FETCH_ROWS } else { usize::MAX };
+            if let Some(batch) = Box::pin(self.resume(&mut rest, demand)).await? {
                 (rows.ready, rows.rest) = (batch.into_iter(), Some(rest));
             }
         }
     }
 
-    async fn resume(&mut self, rest: &mut Suspended) -> Result<Option<Vec<Row>>, Error> {
+    pub(super) async fn resume(&mut self, rest: &mut Suspended, demand: usize) -> Result<Option<Vec<Row>>, Error> {
         let Suspended { run, stream, view } = rest;
         let nesting = &mut run.context.nesting;
         nesting.in_subtransaction = self.context.nesting.in_subtransaction;
@@ -246,7 +265,6 @@ impl Invocation<'_> {
         let mark = if nesting.shares_snapshot { self.caller_mark() } else { own_mark };
         self.transaction.read_as_of(mark);
         view.iter_mut().for_each(|view| self.transaction.swap_view(&mut **view));
-        let demand = if is_fetched_lazily(&run.plan) { LATER_FETCH_ROWS } else { usize::MAX };
         let result = match self.pull(run, stream, demand).await {
             Ok(Some(batch)) => self.converted(batch, run).await.map(Some),
             Ok(None) if view.is_some() => self.transaction.end_statement().await.map(|()| None),
@@ -327,7 +345,7 @@ impl Invocation<'_> {
                 match wanted {
                     Wanted::First(limit) => rows.truncate(limit),
                     Wanted::Count => rows.clear(),
-                    Wanted::All | Wanted::Prefetch => {}
+                    Wanted::All | Wanted::Prefetch | Wanted::Nothing => {}
                 }
                 (rows, CommandTag::counted(tag.command, count), None)
             }
@@ -360,6 +378,7 @@ impl Invocation<'_> {
         let rows = match wanted {
             Wanted::First(limit) => Some(limit as u64),
             Wanted::Prefetch if is_fetched_lazily(&plan) => Some(FIRST_FETCH_ROWS as u64),
+            Wanted::Nothing => Some(1),
             _ => None,
         };
         let (mode, mut notices) = (Mode { alone: false, repeated: false, start: Start::Lazily(rows) }, Vec::new());
@@ -392,6 +411,7 @@ impl Invocation<'_> {
         wanted: Wanted,
     ) -> Result<(Vec<Row>, u64, bool), Error> {
         let limit = match wanted {
+            Wanted::Nothing => return Ok((Vec::new(), 0, false)),
             Wanted::First(limit) => limit,
             Wanted::Prefetch if is_fetched_lazily(&run.plan) => FIRST_FETCH_ROWS,
             _ => usize::MAX,

@@ -170,6 +170,18 @@ impl RoutineState {
         }
     }
 
+    /// Before a statement of the client writes: marks the points of the queries that stay suspended meanwhile.
+    pub(crate) fn mark_suspended(&self, transaction: &mut dyn Transaction) {
+        let Some(mut state) = self.state_if_used() else { return };
+        state.points.sweep(transaction);
+        for point in &state.points.0 {
+            let mut watch = locked(&point.watch);
+            if matches!(*watch, Watch::Unmarked) {
+                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoints_made());
+            }
+        }
+    }
+
     /// The name of a table that a statement in progress uses, and that differs between two catalogs.
     pub(super) fn changed_table_in_use(&self, old: &Catalog, new: &Catalog, except: Option<u32>) -> Option<String> {
         let state = self.state();

@@ -85,6 +85,9 @@ impl Invocation<'_> {
 
     /// COMMIT or ROLLBACK. The next transaction has the same characteristics.
     pub(crate) async fn end_transaction(&mut self, commits: bool) -> Result<(), Error> {
+        for name in self.routines().suspended_cursors() {
+            self.compute_cursor_rows(&name, super::CursorMove::Forward(u64::MAX)).await?;
+        }
         let chain = self.chain_to_end(commits)?;
         let remembered = self.context.remembered.clone();
         if commits {

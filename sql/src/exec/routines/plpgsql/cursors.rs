@@ -92,7 +92,7 @@ impl Interpreter<'_, '_> {
     ) -> Result<(), Error> {
         let name = self.required_name(cursor)?;
         let movement = self.movement(direction).await?;
-        let (columns, row, count) = self.invocation.move_cursor(&name, movement)?;
+        let (columns, row, count) = self.invocation.move_cursor(&name, movement).await?;
         if let Some(targets) = targets {
             self.assign_row(targets, row.filter(|_| count > 0), &columns).await?;
         }
@@ -117,7 +117,7 @@ impl Interpreter<'_, '_> {
         self.open_bound(cursor, arguments).await?;
         let (name, target, mut found) = (self.required_name(cursor)?, [Target { slot: record, field: None }], false);
         let flow = loop {
-            let (columns, row, count) = self.invocation.move_cursor(&name, CursorMove::Forward(1))?;
+            let (columns, row, count) = self.invocation.move_cursor(&name, CursorMove::Forward(1)).await?;
             if count == 0 {
                 break Flow::Next;
             }
