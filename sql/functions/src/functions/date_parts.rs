@@ -243,6 +243,11 @@ fn extract_timestamp(unit: &str, local: i64, utc: i64, offset: Option<i32>) -> O
 }
 
 fn extract_interval(unit: &str, interval: &Interval) -> Option<Value> {
+    if interval.is_infinite() {
+        let grows = matches!(unit, "hour" | "day" | "year" | "decade" | "century" | "millennium" | "epoch");
+        let infinity = Value::Numeric(if interval.months > 0 { Numeric::INFINITY } else { Numeric::NEG_INFINITY });
+        return extract_interval(unit, &Interval::default()).map(|_| if grows { infinity } else { Value::Null });
+    }
     let (years, months) = (i64::from(interval.months / 12), i64::from(interval.months % 12));
     let seconds = interval.micros % (60 * USECS_PER_SEC);
     Some(match unit {
@@ -293,7 +298,10 @@ pub(super) fn date_trunc(context: Context<'_>, arguments: &[Value]) -> Result<Va
             check_timestamp(truncate(unit, *local, &Type::Timestamp(None))?).map(Value::Timestamp)
         }
         Value::TimestampTz(utc) => truncate_zoned(unit, *utc, &context.format().time_zone),
-        Value::Interval(interval) => truncate_interval(unit, interval).map(Value::Interval),
+        Value::Interval(interval) => {
+            let truncated = truncate_interval(unit, interval)?;
+            Ok(Value::Interval(if interval.is_infinite() { *interval } else { truncated }))
+        }
         other => Err(mismatch("timestamp", other)),
     }
 }
@@ -324,6 +332,9 @@ pub(super) fn date_bin(_: Context<'_>, arguments: &[Value]) -> Result<Value> {
     let overflow = |what: &str| Error::new(SqlState::DATETIME_FIELD_OVERFLOW, what.to_owned());
     if is_infinite(origin) {
         return Err(overflow("origin out of range"));
+    }
+    if stride.is_infinite() {
+        return Err(overflow("timestamps cannot be binned into infinite intervals"));
     }
     if stride.months != 0 {
         let message = "timestamps cannot be binned into intervals containing months or years";

@@ -74,6 +74,9 @@ pub(super) fn date_plus_time(_: Context<'_>, a: &Value, b: &Value) -> Result<Val
 
 pub(super) fn time_plus_interval(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     match (a, b) {
+        (_, Value::Interval(interval)) if interval.is_infinite() => {
+            Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "cannot add infinite interval to time"))
+        }
         (Value::Time(time), Value::Interval(interval)) => {
             let sum = i128::from(*time) + i128::from(interval.micros);
             Ok(Value::Time(sum.rem_euclid(i128::from(USECS_PER_DAY)) as i64))
@@ -84,6 +87,9 @@ pub(super) fn time_plus_interval(_: Context<'_>, a: &Value, b: &Value) -> Result
 
 pub(super) fn time_minus_interval(_: Context<'_>, a: &Value, b: &Value) -> Result<Value> {
     match (a, b) {
+        (_, Value::Interval(interval)) if interval.is_infinite() => {
+            Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "cannot subtract infinite interval from time"))
+        }
         (Value::Time(time), Value::Interval(interval)) => {
             let difference = i128::from(*time) - i128::from(interval.micros);
             Ok(Value::Time(difference.rem_euclid(i128::from(USECS_PER_DAY)) as i64))
@@ -139,7 +145,7 @@ pub(super) fn timestamp_minus_timestamp(_: Context<'_>, a: &Value, b: &Value) ->
         _ => return Err(mismatch("timestamp", a)),
     };
     if is_infinite(x) || is_infinite(y) {
-        return Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "cannot subtract infinite timestamps"));
+        return Interval::between_infinite(x, y).map(Value::Interval);
     }
     let micros =
         x.checked_sub(y).ok_or_else(|| Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "interval out of range"))?;
@@ -247,7 +253,7 @@ pub(super) fn age(context: Context<'_>, arguments: &[Value]) -> Result<Value> {
         _ => return Err(Error::internal("age takes one or two arguments")),
     };
     if is_infinite(a) || is_infinite(b) {
-        return Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "cannot subtract infinite timestamps"));
+        return Interval::between_infinite(a, b).map(Value::Interval);
     }
     // Always the later minus the earlier, so that borrowing works one way.
     let (late, early, sign) = if a >= b { (a, b, 1) } else { (b, a, -1) };
@@ -291,6 +297,7 @@ pub(super) fn is_finite(_: Context<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(match &arguments[0] {
         Value::Date(days) => !infinite_date(*days),
         Value::Timestamp(micros) | Value::TimestampTz(micros) => !is_infinite(*micros),
+        Value::Interval(interval) => !interval.is_infinite(),
         _ => true,
     }))
 }
@@ -355,6 +362,9 @@ pub(super) fn series_in_zone(_: Context<'_>, function: &super::FunctionSig, a: &
     let (zone, direction, mut values) = (zone_argument(zone)?.into_calendar_zone(), step.span().cmp(&0), Vec::new());
     if direction.is_eq() {
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot equal zero"));
+    }
+    if step.is_infinite() {
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot be infinite"));
     }
     while next.cmp(&stop) != direction {
         crate::cancel::check_interrupt()?;

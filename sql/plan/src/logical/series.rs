@@ -53,6 +53,9 @@ impl SeriesPlan {
         }
         let sign = match &step {
             Value::Numeric(step) => step.signum(),
+            Value::Interval(step) if step.is_infinite() => {
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot be infinite"));
+            }
             Value::Interval(step) => step.span().signum() as i32,
             other => other.as_i64().map_or(0, |step| step.signum() as i32),
         };

@@ -6,7 +6,7 @@ use crate::error::{Error, SqlState};
 use crate::logical::expression::Scope;
 use crate::value::{
     DATE_INFINITY, DATE_NEG_INFINITY, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Value, check_timestamp,
-    mismatch, timestamp_from_parts,
+    is_infinite, mismatch, timestamp_from_parts,
 };
 
 /// Compares `value` with `base - offset` if `subtract`, and otherwise with `base + offset`. None of them is NULL.
@@ -61,6 +61,7 @@ pub(super) fn compare_with_bound(
         (_, _, Value::Interval(offset)) => {
             let offset = if subtract { offset.neg()? } else { *offset };
             match (value, base) {
+                _ if offset.is_infinite() && is_infinity_of_sign(base, subtract) => Ordering::Equal,
                 (Value::Interval(value), Value::Interval(base)) => value.cmp(&base.add(&offset)?),
                 (Value::Timestamp(value), Value::Timestamp(base)) => value.cmp(&offset.add_to_timestamp(*base)?),
                 (Value::TimestampTz(value), Value::TimestampTz(base)) => {
@@ -77,6 +78,15 @@ pub(super) fn compare_with_bound(
             _ => return Err(mismatch("integer", value)),
         },
     })
+}
+
+fn is_infinity_of_sign(value: &Value, is_positive: bool) -> bool {
+    match value {
+        Value::Interval(interval) => interval.is_infinite() && (interval.months > 0) == is_positive,
+        Value::Timestamp(micros) | Value::TimestampTz(micros) => is_infinite(*micros) && (*micros > 0) == is_positive,
+        Value::Date(days) => *days == if is_positive { DATE_INFINITY } else { DATE_NEG_INFINITY },
+        _ => false,
+    }
 }
 
 fn midnight(date: i32) -> Result<i64, Error> {

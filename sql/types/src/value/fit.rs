@@ -49,6 +49,9 @@ pub fn coerce_length(value: Value, to: &Type, explicit: bool) -> Result<Value, E
 /// Truncates an interval to the modifier's last field, and rounds its seconds.
 fn fit_interval(value: Interval, modifier: IntervalModifier) -> Result<Interval, Error> {
     use IntervalFields as F;
+    if value.is_infinite() {
+        return Ok(value);
+    }
     let whole = |seconds: i64| Interval { micros: value.micros - value.micros % (seconds * USECS_PER_SEC), ..value };
     let truncated = match modifier.fields {
         Some(F::Year) => Interval { months: value.months / 12 * 12, days: 0, micros: 0 },

@@ -1,4 +1,7 @@
 //! `interval`: months, days and microseconds kept apart, since neither months nor days have a fixed length.
+//!
+//! As in PostgreSQL, the two intervals whose parts are all at their limit stand for the infinities. They thus need no
+//! format of their own, and sort before and after all others.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -6,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use crate::error::{Error, SqlState};
 use crate::value::datetime::{
     Civil, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, USECS_PER_DAY, USECS_PER_SEC, check_timestamp, civil_from_days,
-    days_from_civil, days_in_month, split_timestamp, timestamp_from_parts,
+    days_from_civil, days_in_month, is_infinite, split_timestamp, timestamp_from_parts,
 };
 use crate::value::time_zone::TimeZone;
 
@@ -29,11 +32,50 @@ fn out_of_range() -> Error {
 }
 
 impl Interval {
+    /// `infinity`
+    pub const INFINITY: Interval = Interval { months: i32::MAX, days: i32::MAX, micros: i64::MAX };
+    /// `-infinity`
+    pub const NEG_INFINITY: Interval = Interval { months: i32::MIN, days: i32::MIN, micros: i64::MIN };
+
+    /// Whether it is `infinity` or `-infinity`.
+    pub fn is_infinite(&self) -> bool {
+        matches!((self.months, self.days, self.micros), (i32::MAX, i32::MAX, i64::MAX) | (i32::MIN, i32::MIN, i64::MIN))
+    }
+
+    /// `a - b` for timestamps of which at least one is infinite.
+    ///
+    /// # Errors
+    /// 22008 for two equal infinities.
+    pub fn between_infinite(a: i64, b: i64) -> Result<Interval, Error> {
+        if a == b { Err(out_of_range()) } else { Ok(Interval::infinity(a > b)) }
+    }
+
+    fn infinity(is_positive: bool) -> Interval {
+        if is_positive { Interval::INFINITY } else { Interval::NEG_INFINITY }
+    }
+
+    /// The result of arithmetic on finite intervals, which must not become infinite.
+    fn finite(self) -> Result<Interval, Error> {
+        if self.is_infinite() { Err(out_of_range()) } else { Ok(self) }
+    }
+
+    /// The sum with a timestamp, if either is infinite.
+    fn infinite_sum(&self, timestamp: i64) -> Option<Result<i64, Error>> {
+        if !self.is_infinite() {
+            return is_infinite(timestamp).then_some(Ok(timestamp));
+        }
+        let sum = if self.months > 0 { TIMESTAMP_INFINITY } else { TIMESTAMP_NEG_INFINITY };
+        Some(if is_infinite(timestamp) && timestamp != sum { Err(timestamp_out_of_range()) } else { Ok(sum) })
+    }
+
     /// Rounded to `digits` decimal places of a second, halves away from zero.
     ///
     /// # Errors
     /// 22008 if the result is out of range.
     pub fn round_seconds(&self, digits: u32) -> Result<Interval, Error> {
+        if self.is_infinite() {
+            return Ok(*self);
+        }
         let unit = 10i128.pow(6 - digits.min(6));
         let micros = i128::from(self.micros);
         let micros = i64::try_from((micros + micros.signum() * (unit / 2)) / unit * unit)
@@ -63,11 +105,17 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn add(&self, other: &Interval) -> Result<Interval, Error> {
-        Ok(Interval {
-            months: self.months.checked_add(other.months).ok_or_else(out_of_range)?,
-            days: self.days.checked_add(other.days).ok_or_else(out_of_range)?,
-            micros: self.micros.checked_add(other.micros).ok_or_else(out_of_range)?,
-        })
+        match (self.is_infinite(), other.is_infinite()) {
+            (true, true) if self != other => Err(out_of_range()),
+            (true, _) => Ok(*self),
+            (false, true) => Ok(*other),
+            (false, false) => Interval {
+                months: self.months.checked_add(other.months).ok_or_else(out_of_range)?,
+                days: self.days.checked_add(other.days).ok_or_else(out_of_range)?,
+                micros: self.micros.checked_add(other.micros).ok_or_else(out_of_range)?,
+            }
+            .finite(),
+        }
     }
 
     /// The negative.
@@ -75,11 +123,15 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn neg(&self) -> Result<Interval, Error> {
-        Ok(Interval {
+        if self.is_infinite() {
+            return Ok(Interval::infinity(self.months < 0));
+        }
+        Interval {
             months: self.months.checked_neg().ok_or_else(out_of_range)?,
             days: self.days.checked_neg().ok_or_else(out_of_range)?,
             micros: self.micros.checked_neg().ok_or_else(out_of_range)?,
-        })
+        }
+        .finite()
     }
 
     /// The difference.
@@ -95,6 +147,10 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn mul(&self, factor: f64) -> Result<Interval, Error> {
+        if self.is_infinite() || factor.is_infinite() {
+            let sign = self.span().signum() as f64 * factor;
+            return if sign == 0.0 || sign.is_nan() { Err(out_of_range()) } else { Ok(Interval::infinity(sign > 0.0)) };
+        }
         self.scaled(|part| part * factor)
     }
 
@@ -105,6 +161,9 @@ impl Interval {
     pub fn div(&self, divisor: f64) -> Result<Interval, Error> {
         if divisor == 0.0 {
             return Err(Error::division_by_zero());
+        }
+        if self.is_infinite() {
+            return if divisor.is_finite() { self.mul(divisor) } else { Err(out_of_range()) };
         }
         self.scaled(|part| part / divisor)
     }
@@ -140,8 +199,8 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn add_to_timestamp(&self, timestamp: i64) -> Result<i64, Error> {
-        if timestamp == TIMESTAMP_INFINITY || timestamp == TIMESTAMP_NEG_INFINITY {
-            return Ok(timestamp);
+        if let Some(sum) = self.infinite_sum(timestamp) {
+            return sum;
         }
         let moved = self.move_date(timestamp)?;
         check_timestamp(moved.checked_add(self.micros))
@@ -152,8 +211,8 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn add_to_timestamptz(&self, timestamp: i64, zone: &TimeZone) -> Result<i64, Error> {
-        if timestamp == TIMESTAMP_INFINITY || timestamp == TIMESTAMP_NEG_INFINITY {
-            return Ok(timestamp);
+        if let Some(sum) = self.infinite_sum(timestamp) {
+            return sum;
         }
         let moved = if self.months == 0 && self.days == 0 {
             timestamp
@@ -181,6 +240,9 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn justify_hours(&self) -> Result<Interval, Error> {
+        if self.is_infinite() {
+            return Ok(*self);
+        }
         let carried = i32::try_from(self.micros / USECS_PER_DAY).map_err(|_| out_of_range())?;
         let mut days = self.days.checked_add(carried).ok_or_else(out_of_range)?;
         let mut micros = self.micros % USECS_PER_DAY;
@@ -199,6 +261,9 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn justify_days(&self) -> Result<Interval, Error> {
+        if self.is_infinite() {
+            return Ok(*self);
+        }
         let mut months = self.months.checked_add(self.days / 30).ok_or_else(out_of_range)?;
         let mut days = self.days % 30;
         if months > 0 && days < 0 {
@@ -216,6 +281,9 @@ impl Interval {
     /// # Errors
     /// 22008.
     pub fn justify(&self) -> Result<Interval, Error> {
+        if self.is_infinite() {
+            return Ok(*self);
+        }
         let carried = i32::try_from(self.micros / USECS_PER_DAY).map_err(|_| out_of_range())?;
         let mut micros = self.micros % USECS_PER_DAY;
         let mut days = self.days.checked_add(carried).ok_or_else(out_of_range)?;

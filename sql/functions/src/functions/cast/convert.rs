@@ -235,6 +235,9 @@ fn convert_scalar(context: &dyn EvalContext, value: &Value, from: &Type, to: &Ty
         (Value::Time(micros), Type::Interval(_)) => {
             Ok(Value::Interval(Interval { months: 0, days: 0, micros: *micros }))
         }
+        (Value::Interval(interval), Type::Time(_)) if interval.is_infinite() => {
+            Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "cannot convert infinite interval to time"))
+        }
         (Value::Interval(interval), Type::Time(_)) => Ok(Value::Time(interval.micros.rem_euclid(USECS_PER_DAY))),
         (value, to) => Err(mismatch(&to.to_string(), value)),
     }

@@ -27,6 +27,7 @@ pub(in crate::functions) fn to_char_timestamp(context: &dyn EvalContext, a: &[Va
     let pattern = a[1].as_str().ok_or_else(|| mismatch("text", &a[1]))?;
     let parts = match &a[0] {
         Value::Timestamp(micros) | Value::TimestampTz(micros) if is_infinite(*micros) => return Ok(Value::Null),
+        Value::Interval(interval) if interval.is_infinite() => return Ok(Value::Null),
         Value::Timestamp(local) => Parts::of_local(*local),
         Value::TimestampTz(utc) => {
             let zone = &context.format().time_zone;

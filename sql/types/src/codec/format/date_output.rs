@@ -149,6 +149,9 @@ pub(crate) fn write_interval(
     style: IntervalStyle,
     out: &mut impl std::fmt::Write,
 ) -> std::fmt::Result {
+    if interval.is_infinite() {
+        return out.write_str(if interval.months > 0 { "infinity" } else { "-infinity" });
+    }
     let shown = Shown::new(interval);
     match style {
         IntervalStyle::Postgres => write_interval_postgres(&shown, out),

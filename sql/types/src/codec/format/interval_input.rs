@@ -65,7 +65,7 @@ pub(super) fn parse_styled(
 /// 22007, 22015.
 pub fn parse_interval_fields(input: &str, fields: IntervalFields) -> Result<Interval, Error> {
     let interval = read(input, Some(fields), false).map_err(|fault| fault.error(input))?;
-    Ok(cut(interval, fields))
+    Ok(if interval.is_infinite() { interval } else { cut(interval, fields) })
 }
 
 fn cut(interval: Interval, fields: IntervalFields) -> Interval {
@@ -173,6 +173,9 @@ impl Number {
 
 fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Result<Interval, Fault> {
     let text = input.trim();
+    if text.trim_start_matches(['+', '-']).eq_ignore_ascii_case("infinity") && text.len() <= "+infinity".len() {
+        return Ok(if text.starts_with('-') { Interval::NEG_INFINITY } else { Interval::INFINITY });
+    }
     if let Some(iso) = text.strip_prefix(['P', 'p']).filter(|rest| !rest.is_empty()) {
         return read_iso(iso);
     }
