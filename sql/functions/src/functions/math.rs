@@ -235,6 +235,27 @@ pub(super) fn random_between(context: Context<'_>, arguments: &[Value]) -> Resul
     Ok(if let Value::Int32(_) = arguments[0] { Value::Int32(number as i32) } else { Value::Int64(number) })
 }
 
+/// The result has the larger scale of the two bounds.
+pub(super) fn random_numeric(context: Context<'_>, arguments: &[Value]) -> Result {
+    let [Value::Numeric(low), Value::Numeric(high)] = arguments else {
+        return Err(crate::value::mismatch("numeric", &arguments[0]));
+    };
+    let invalid = |message: String| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    if let Some((name, bound)) = [("lower", low), ("upper", high)].into_iter().find(|(_, bound)| !bound.is_finite()) {
+        return invalid(format!("{name} bound cannot be {}", if bound.is_nan() { "NaN" } else { "infinity" }));
+    }
+    if low > high {
+        return invalid("lower bound must be less than or equal to upper bound".to_owned());
+    }
+    let scale = low.scale().max(high.scale());
+    let width = high.sub(low)?.add(&Numeric::from_digits(false, b"1", 1 - i64::from(scale), scale)?)?;
+    // With 20 more random digits than the width has, the bias of the remainder is negligible.
+    let count = width.coefficient_at(scale).bits() as usize / 3 + 20;
+    let digits = Vec::from_iter((0..count).map(|_| b'0' + (context.random() * 10.0) as u8));
+    let drawn = Numeric::from_digits(false, &digits, count as i64 - i64::from(scale), scale)?;
+    low.add(&drawn.rem(&width)?).map(Value::Numeric)
+}
+
 /// The Box-Muller transform.
 pub(super) fn random_normal(context: Context<'_>, arguments: &[Value]) -> Result {
     let [Value::Float8(mean), Value::Float8(deviation)] = arguments else {

@@ -144,6 +144,8 @@ impl Reader<'_> {
             "escape" => written.escape = Some(self.text()?),
             "encoding" => written.others.encoding = Some(self.encoding(position)?),
             "force_quote" if self.parser.consume_token(&Token::Mul) => written.others.force_quote_all = true,
+            "force_not_null" if self.parser.consume_token(&Token::Mul) => written.others.force_not_null_all = true,
+            "force_null" if self.parser.consume_token(&Token::Mul) => written.others.force_null_all = true,
             "force_quote" | "force_not_null" | "force_null" if !self.sees_parenthesis() => {
                 let message = format!("argument to option \"{name}\" must be a list of column names");
                 return Err(located(Error::new(SqlState::INVALID_PARAMETER_VALUE, message), position));
@@ -260,8 +262,8 @@ impl Written {
             (self.quote.is_some(), "quote", true),
             (self.escape.is_some(), "escape", true),
             (others.force_quote_all || !others.force_quote.is_empty(), "force quote", !from),
-            (!others.force_not_null.is_empty(), "force not null", from),
-            (!others.force_null.is_empty(), "force null", from),
+            (others.force_not_null_all || !others.force_not_null.is_empty(), "force not null", from),
+            (others.force_null_all || !others.force_null.is_empty(), "force null", from),
         ] {
             if is_given && !csv {
                 return unsupported(&format!("COPY {option} available only in CSV mode"));

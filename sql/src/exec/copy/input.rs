@@ -53,7 +53,12 @@ impl CopyInput {
             skipped: 0,
             header_due: options.match_header,
             forced: names
-                .map(|name| (options.force_not_null.contains(name), options.force_null.contains(name)))
+                .map(|name| {
+                    (
+                        options.force_not_null_all || options.force_not_null.contains(name),
+                        options.force_null_all || options.force_null.contains(name),
+                    )
+                })
                 .collect(),
         }
     }

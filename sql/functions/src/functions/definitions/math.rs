@@ -204,5 +204,6 @@ pub(super) const LEVEL_3: &[Definition] = &[
 pub(super) const LEVEL_4: &[Definition] = &[
     function("random(min int4, max int4) -> int4", math::random_between).volatile(),
     function("random(min int8, max int8) -> int8", math::random_between).volatile(),
+    function("random(min numeric, max numeric) -> numeric", math::random_numeric).volatile(),
     function("random_normal(mean float8 = 0, stddev float8 = 1) -> float8", math::random_normal).volatile(),
 ];

@@ -40,6 +40,10 @@ pub struct CopyOptions {
     pub encoding: Option<Charset>,
     /// `FORCE_QUOTE *`.
     pub force_quote_all: bool,
+    /// `FORCE_NOT_NULL *`
+    pub force_not_null_all: bool,
+    /// `FORCE_NULL *`
+    pub force_null_all: bool,
     /// CSV output: the columns whose values are always quoted.
     pub force_quote: Vec<String>,
     /// CSV input: the columns in which the unquoted NULL string is a value.
