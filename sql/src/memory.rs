@@ -67,6 +67,7 @@ struct State {
     feature_level: u32,
     has_auto_placement: bool,
     collation: Option<Arc<str>>,
+    stemmers: crate::databases::Stemmers,
     ddl_fault: Option<DdlFault>,
 }
 
@@ -125,6 +126,7 @@ impl MemoryDatabase {
             feature_level: u32::MAX,
             has_auto_placement: false,
             collation: None,
+            stemmers: crate::databases::Stemmers::default(),
             ddl_fault: None,
         };
         MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
@@ -240,6 +242,10 @@ impl Database for MemoryDatabase {
 
     fn default_collation(&self) -> Option<Arc<str>> {
         lock(&self.state).collation.clone()
+    }
+
+    fn stemmers(&self) -> crate::databases::Stemmers {
+        lock(&self.state).stemmers
     }
 
     fn has_auto_placement(&self) -> bool {

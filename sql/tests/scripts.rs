@@ -11,6 +11,7 @@
 //! - `status`, `sync`, `cancelled` (the next statement is cancelled while it runs), `gateway` (the session is opened at another gateway),
 //!   `lose N` (the next N commits lose a race), `as ROLE` (the session is opened anew, as a role that it has proved), `secure` (all have to).
 //! - `placement auto` or `placement hash` sets the database's option. `collation NAME` sets its default collation.
+//! - `stemmers 18` sets its option STEMMERS.
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -211,6 +212,10 @@ impl goldenscript::Runner for Runner {
         }
         if command.name == "collation" {
             self.database.set_default_collation(&command.args[0].value);
+            return Ok(String::new());
+        }
+        if command.name == "stemmers" {
+            self.database.set_stemmers(quorate_sql::databases::Stemmers::of(Some(command.args[0].parse()?)));
             return Ok(String::new());
         }
         if command.name == "placement" {

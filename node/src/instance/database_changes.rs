@@ -74,6 +74,7 @@ fn definition(
         ctype: Some(info.locale.ctype).filter(|name| *name != default.ctype),
         icu: info.locale.icu,
         collation_version: info.locale.collation_version,
+        stemmers: (info.locale.stemmers != default.stemmers).then(|| info.locale.stemmers.number()),
     };
     let options = recorded::Options {
         locale,

@@ -303,6 +303,7 @@ fn listing(orders: &DesiredState) -> Vec<DatabaseInfo> {
                 ctype: locale.ctype.unwrap_or(default.ctype),
                 icu: locale.icu,
                 collation_version: locale.collation_version,
+                stemmers: quorate_sql::databases::Stemmers::of(locale.stemmers),
             },
             connection_limit: options.connection_limit,
             is_template: options.is_template,

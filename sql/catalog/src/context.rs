@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::board::{AdvisoryLock, Signal};
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table};
 use crate::corrections::Semantics;
-use crate::databases::{Ctype, DatabaseInfo};
+use crate::databases::{Ctype, DatabaseInfo, Stemmers};
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::settings::DEFAULT_SEARCH_PATH;
@@ -126,6 +126,10 @@ pub trait EvalContext: Send + Sync {
     /// The `LC_CTYPE` of the database connected to.
     fn ctype(&self) -> Ctype {
         Ctype::Unicode
+    }
+    /// The option STEMMERS of the database connected to.
+    fn stemmers(&self) -> Stemmers {
+        Stemmers::default()
     }
     /// All databases, each with the role that owns it.
     ///

@@ -23,7 +23,29 @@ impl Ctype {
     }
 }
 
-/// The locale names of a database.
+/// The release of PostgreSQL whose word stems text search produces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Stemmers {
+    /// PostgreSQL 15 to 17.
+    #[default]
+    Postgres15,
+    /// PostgreSQL 18.
+    Postgres18,
+}
+
+impl Stemmers {
+    /// The stemmers with this [number](Self::number). An unknown number cannot be recorded.
+    pub fn of(number: Option<u32>) -> Stemmers {
+        if number == Some(18) { Stemmers::Postgres18 } else { Stemmers::Postgres15 }
+    }
+
+    /// The value of the database option STEMMERS.
+    pub fn number(self) -> u32 {
+        if self == Stemmers::Postgres18 { 18 } else { 15 }
+    }
+}
+
+/// The language rules of a database. They never change, since indexes and stored values depend on them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Locale {
     /// `LC_COLLATE`.
@@ -34,6 +56,8 @@ pub struct Locale {
     pub icu: Option<String>,
     /// The [version](crate::collation::VERSION) of its default collation when it was created; `None` for byte order.
     pub collation_version: Option<String>,
+    /// `STEMMERS`.
+    pub stemmers: Stemmers,
 }
 
 /// The name of the default collation under these `LC_COLLATE` and `ICU_LOCALE`; `None` for byte order. A locale of the
@@ -45,7 +69,13 @@ pub fn default_collation(collate: Option<&str>, icu: Option<&str>) -> Option<Arc
 
 impl Default for Locale {
     fn default() -> Locale {
-        Locale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned(), icu: None, collation_version: None }
+        Locale {
+            collate: "C".to_owned(),
+            ctype: "C.UTF-8".to_owned(),
+            icu: None,
+            collation_version: None,
+            stemmers: Stemmers::default(),
+        }
     }
 }
 

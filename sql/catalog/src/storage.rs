@@ -189,6 +189,10 @@ pub trait Database: Send + Sync {
     fn ctype(&self) -> crate::databases::Ctype {
         crate::databases::Ctype::Unicode
     }
+    /// Its option STEMMERS, which never changes.
+    fn stemmers(&self) -> crate::databases::Stemmers {
+        crate::databases::Stemmers::default()
+    }
     /// `committed`, `aborted`, `in progress`, or `None` when it is not known any more.
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error>;
     /// Makes an epoch that has all that was committed before the call, and gives its number.

@@ -22,7 +22,7 @@ pub use key_filter::KeyFilter;
 pub use run::{Runner, Stopped, over};
 pub use wire::{decode_error, encode_error};
 
-use crate::databases::Ctype;
+use crate::databases::{Ctype, Stemmers};
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::logical::query::SortKey;
@@ -35,6 +35,14 @@ use wire::{Raw, damaged, put, take};
 
 /// Larger programs are not sent: they go with every page.
 pub const PROGRAM_BYTES_MAX: usize = 64 << 10;
+
+/// The locales by their numbers in a pushdown plan. Only a grid at feature level 4 has the last two.
+const LOCALES: [(Ctype, Stemmers); 4] = [
+    (Ctype::Unicode, Stemmers::Postgres15),
+    (Ctype::Ascii, Stemmers::Postgres15),
+    (Ctype::Unicode, Stemmers::Postgres18),
+    (Ctype::Ascii, Stemmers::Postgres18),
+];
 
 /// A program as it travels.
 #[derive(Serialize, Deserialize)]
@@ -94,6 +102,8 @@ pub struct Parts<'a> {
     pub time_zone: Option<&'a TimeZone>,
     /// Follows the time zone. Binaries below feature level 3 neither read nor send it, so its absence identifies them.
     pub ctype: Ctype,
+    /// Is sent in one number with `ctype`.
+    pub stemmers: Stemmers,
 }
 
 /// What is to come out of it.
@@ -141,7 +151,8 @@ pub fn encode(parts: &Parts<'_>, fixed: Fixed<'_>) -> Option<Bytes> {
     };
     let mut bytes = postcard::to_allocvec(&wire).ok()?;
     put(&Zone::of(parts.time_zone.unwrap_or(&TimeZone::UTC)), &mut bytes).ok()?;
-    put(&parts.ctype, &mut bytes).ok()?;
+    let locale = LOCALES.iter().position(|locale| *locale == (parts.ctype, parts.stemmers))?;
+    put(&locale, &mut bytes).ok()?;
     (bytes.len() <= PROGRAM_BYTES_MAX).then(|| bytes.into())
 }
 

@@ -21,7 +21,7 @@ use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, denied,
 use crate::context::{Endpoints, EvalContext, GridCall, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
-use crate::databases::{Ctype, DatabaseInfo};
+use crate::databases::{Ctype, DatabaseInfo, Stemmers};
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::keywords::quote_ident;
@@ -267,6 +267,10 @@ impl EvalContext for StatementContext {
 
     fn ctype(&self) -> Ctype {
         self.database.ctype()
+    }
+
+    fn stemmers(&self) -> Stemmers {
+        self.database.stemmers()
     }
 
     fn databases(&self) -> Result<Vec<(DatabaseInfo, Option<String>)>, Error> {

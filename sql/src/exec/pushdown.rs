@@ -110,6 +110,7 @@ pub(super) fn condition(access: &Access, filter: &Option<Expr>, run: &Frame<'_>)
         limit: None,
         time_zone,
         ctype: run.context.ctype(),
+        stemmers: run.context.stemmers(),
     };
     program::encode(&parts, &mut fixed)
 }
@@ -141,6 +142,7 @@ fn encode(plan: &SelectPlan, access: &Access, what: &Pushdown, run: &Frame<'_>, 
         limit,
         time_zone: None,
         ctype: run.context.ctype(),
+        stemmers: run.context.stemmers(),
     };
     program::encode(&parts, &mut |expr| expr.eval(&scope, &[]).ok())
 }

@@ -1,6 +1,7 @@
 //! The options of the database in memory, which tests set.
 
 use super::{MemoryDatabase, lock};
+use crate::databases::Stemmers;
 
 impl MemoryDatabase {
     /// Sets the database's option PLACEMENT, which at first is `hash`.
@@ -11,6 +12,11 @@ impl MemoryDatabase {
     /// Sets the default collation, before the first table is created.
     pub fn set_default_collation(&self, name: &str) {
         lock(&self.state).collation = Some(name.into());
+    }
+
+    /// Sets the option STEMMERS, before the first table is created.
+    pub fn set_stemmers(&self, stemmers: Stemmers) {
+        lock(&self.state).stemmers = stemmers;
     }
 
     /// Sets the feature level that sessions see, which at first is above all.

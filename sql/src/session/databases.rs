@@ -18,7 +18,7 @@ use crate::cancel::interruptible;
 use crate::catalog::{Acl, Rights, denied};
 use crate::collation;
 use crate::databases::default_collation;
-use crate::databases::{DatabaseInfo, Locale};
+use crate::databases::{DatabaseInfo, Locale, Stemmers};
 use crate::error::{Error, SqlState};
 use crate::exec::statement::present_catalog;
 use crate::parse::database::{CreateDatabase, DatabaseAction, DatabaseStatement};
@@ -86,11 +86,14 @@ fn locale_of(create: &CreateDatabase, template: &DatabaseInfo) -> Result<Locale,
     if !template.is_builtin {
         let [written, kept] = [&icu, &inherited.icu].map(|icu| icu.clone().unwrap_or_else(|| "none".to_owned()));
         choose("ICU locale", &Some(written), &kept)?;
+        choose("STEMMERS", &create.stemmers.map(|it| it.to_string()), &inherited.stemmers.number().to_string())?;
         return Ok(Locale { collate, ctype, ..inherited.clone() });
     }
     let collation = default_collation(Some(&collate), icu.as_deref());
-    collation.as_deref().map(collation::require_icu_collation).transpose()?;
-    Ok(Locale { collate, ctype, icu, collation_version: collation.map(|_| collation::VERSION.to_owned()) })
+    let hint = "Use a language tag such as en-US for ICU_LOCALE, or a name such as en_US.UTF-8 for LC_COLLATE.";
+    collation.as_deref().map(collation::require_icu_collation).transpose().map_err(|error| error.with_hint(hint))?;
+    let collation_version = collation.map(|_| collation::VERSION.to_owned());
+    Ok(Locale { collate, ctype, icu, collation_version, stemmers: Stemmers::of(create.stemmers) })
 }
 
 fn is_same_locale(one: &str, other: &str) -> bool {
@@ -136,6 +139,7 @@ impl Session {
         if own.locale != Locale::default() {
             self.settings.preset("lc_collate", &own.locale.collate);
             self.settings.preset("lc_ctype", &own.locale.ctype);
+            self.settings.preset("quorate.stemmers", &own.locale.stemmers.number().to_string());
         }
         Ok(())
     }
@@ -281,6 +285,14 @@ impl Session {
             let message = format!("a default collation needs feature level {}", Feature::Collations.level());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_hint("Finalize the upgrade with quorate-admin gridUpgrade -finalize, or use LOCALE 'C.UTF-8'."));
+        }
+        let needed = Feature::NewerStemmers.level();
+        if info.locale.stemmers != Stemmers::default() && self.database.feature_level() < needed {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!("STEMMERS 18 needs feature level {needed}"),
+            )
+            .with_hint("Finalize the upgrade with quorate-admin gridUpgrade -finalize."));
         }
         require_unused_name(databases, name)?;
         if !template.is_builtin {

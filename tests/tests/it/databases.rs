@@ -46,23 +46,28 @@ async fn await_only(grid: &Grid, expected: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_default_collation_holds_at_all_gateways_and_in_copies() {
+async fn collation_and_stemmers_hold_at_all_gateways_and_in_copies() {
     let grid = Grid::start().await;
     let mut admin = grid.session(1);
     for (options, code) in [
         ("LOCALE_PROVIDER icu", "22023"),
         ("ICU_LOCALE 'sv'", "42P17"),
+        ("STEMMERS 16", "22023"),
         ("LOCALE_PROVIDER icu ICU_LOCALE 'no such'", "42704"),
     ] {
         assert_eq!(admin.refused(&format!("CREATE DATABASE bad {options}")).await, code, "{options}");
     }
-    admin.batch("CREATE DATABASE sv LOCALE 'sv_SE.UTF-8'").await.unwrap();
+    admin.batch("CREATE DATABASE sv LOCALE 'sv_SE.UTF-8' STEMMERS 18").await.unwrap();
     let schema = "CREATE TABLE t (word text PRIMARY KEY); INSERT INTO t VALUES ('Zoo'), ('äng'), ('apa'), ('Bil')";
     connect(&grid, "sv", 2).batch(schema).await.unwrap();
     assert_eq!(admin.refused("CREATE DATABASE bad TEMPLATE sv LOCALE_PROVIDER icu ICU_LOCALE 'de'").await, "22023");
+    assert_eq!(admin.refused("CREATE DATABASE bad TEMPLATE sv STEMMERS 15").await, "22023");
     admin.batch("CREATE DATABASE copy TEMPLATE sv").await.unwrap();
     let page = "SELECT string_agg(word, ' ') FROM (SELECT word FROM t WHERE word > 'b' ORDER BY word LIMIT 3) s";
     assert_eq!(value(&grid, "copy", 3, page).await, "Bil Zoo äng");
+    let stemmed = "SELECT word || current_setting('quorate.stemmers') FROM t \
+                   WHERE to_tsvector('english', word || ' added') @@ 'add & bil'::tsquery";
+    assert_eq!(value(&grid, "copy", 2, stemmed).await, "Bil18");
     let versions = "SELECT count(datcollversion) FROM pg_database";
     assert_eq!(value(&grid, "copy", 1, versions).await, "2");
     grid.finish().await;

@@ -107,6 +107,8 @@ features! {
     WithheldPrivileges = 4,
     /// Members of PostgreSQL's predefined roles.
     PredefinedRoles = 4,
+    /// Databases whose text search has the stemmers of PostgreSQL 18.
+    NewerStemmers = 4,
     /// `COMMENT ON DATABASE`.
     DatabaseComments = 4,
     /// `xmin`: every writer stores a version in its rows.

@@ -12,7 +12,7 @@ use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_sql::board::Board;
 use quorate_sql::catalog::Description;
-use quorate_sql::databases::{Ctype, default_collation};
+use quorate_sql::databases::{Ctype, Stemmers, default_collation};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
@@ -68,6 +68,7 @@ pub(crate) struct DatabaseState {
     pub(crate) databases: SharedDatabases,
     pub(crate) scratch: SharedScratch,
     pub(crate) ctype: Ctype,
+    pub(crate) stemmers: Stemmers,
     /// The default collation; `None` for byte order.
     pub(crate) collation: Option<Arc<str>>,
     /// The instances of the grid.
@@ -149,6 +150,7 @@ impl DatabaseState {
                 directory.options.locale.icu.as_deref(),
             ),
             ctype: directory.options.locale.ctype.as_deref().map_or(Ctype::Unicode, Ctype::of),
+            stemmers: Stemmers::of(directory.options.locale.stemmers),
             gateway,
             coordinator,
             router,

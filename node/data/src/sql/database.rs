@@ -14,7 +14,7 @@ use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Catalog, Roles, RolesChange, oids};
-use quorate_sql::databases::Ctype;
+use quorate_sql::databases::{Ctype, Stemmers};
 use quorate_sql::error::Error;
 use quorate_sql::session::{Environment, Session};
 use quorate_sql::storage;
@@ -194,6 +194,10 @@ impl storage::Database for Database {
 
     fn ctype(&self) -> Ctype {
         self.inner.ctype
+    }
+
+    fn stemmers(&self) -> Stemmers {
+        self.inner.stemmers
     }
 
     async fn create_epoch(&self) -> Result<u64, Error> {

@@ -44,6 +44,9 @@ pub struct Locale {
     /// The version of the default collation; `None` for byte order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collation_version: Option<String>,
+    /// `STEMMERS`: the PostgreSQL version whose word stems text search produces, if it is not 15.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stemmers: Option<u32>,
 }
 
 impl Locale {

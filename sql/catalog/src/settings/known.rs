@@ -178,6 +178,12 @@ pub(super) static KNOWN: &[Known] = &[
         "The transactions per second below which no table of a database moves by itself.",
     ),
     known(
+        "quorate.stemmers",
+        "15",
+        Kind::Fixed,
+        "The database's option STEMMERS: the PostgreSQL version whose word stems text search produces.",
+    ),
+    known(
         "quorate.work_memory",
         "0",
         Kind::Kilobytes,

@@ -9,6 +9,7 @@ mod headline_options;
 mod matching;
 mod queries;
 mod rank;
+mod stems;
 mod tokens;
 mod vectors;
 
@@ -139,8 +140,8 @@ fn with_dictionary<'a>(
     arguments: &'a [Value],
 ) -> Result<(&'static Dictionary, &'a [Value]), Error> {
     match downcast::<Config>(&arguments[0]) {
-        Some(config) => Ok((Dictionary::of(*config)?, &arguments[1..])),
-        None => Ok((Dictionary::of(default_config(context)?)?, arguments)),
+        Some(config) => Ok((Dictionary::of(*config, context.stemmers())?, &arguments[1..])),
+        None => Ok((Dictionary::of(default_config(context)?, context.stemmers())?, arguments)),
     }
 }
 

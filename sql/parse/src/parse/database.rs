@@ -41,6 +41,8 @@ pub struct CreateDatabase {
     pub uses_icu: Option<bool>,
     /// ICU_LOCALE, or LOCALE under that provider.
     pub icu_locale: Option<String>,
+    /// STEMMERS: 15 or 18.
+    pub stemmers: Option<u32>,
     pub options: DatabaseOptions,
 }
 
@@ -187,6 +189,13 @@ fn language_of(locale: &str) -> Result<Option<&str>, Error> {
     }
 }
 
+fn stemmers_of(value: &str) -> Result<u32, Error> {
+    value.parse().ok().filter(|number| matches!(number, 15 | 18)).ok_or_else(|| {
+        invalid(format!("invalid value for option \"stemmers\": \"{value}\""))
+            .with_hint("Use 15 for the word stems of PostgreSQL 15 to 17, or 18.")
+    })
+}
+
 /// Refuses the locales under which PostgreSQL would give other results.
 fn check_locale(create: &CreateDatabase) -> Result<(), Error> {
     create.collate.as_deref().map(language_of).transpose()?;
@@ -226,6 +235,7 @@ impl Reader<'_> {
                     let message = format!("unrecognized locale provider: {value}");
                     return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message).into());
                 }
+                ("stemmers", value) => create.stemmers = value.as_deref().map(stemmers_of).transpose()?,
                 ("icu_locale", value) => create.icu_locale = value,
                 ("builtin_locale", value) => builtin = value,
                 (name @ ("icu_rules" | "collation_version" | "oid"), Some(_)) => {

@@ -7,11 +7,11 @@ use super::grouping::Groups;
 use super::kernel::{Compiler, Miss, Predicate};
 use super::key_filter::ColumnFilter;
 use super::top_n::TopN;
-use super::wire::{Raw, put, take};
-use super::{Output, Wire};
+use super::wire::{Raw, damaged, put, take};
+use super::{LOCALES, Output, Wire};
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
-use crate::databases::Ctype;
+use crate::databases::{Ctype, Stemmers};
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::logical::conditions::conjuncts;
@@ -97,7 +97,8 @@ impl Runner {
         }
         let mut semantics = Semantics::of_level(2);
         if !rest.is_empty() {
-            session.1 = take(&mut rest)?;
+            (session.1, session.2) =
+                *LOCALES.get(take::<usize>(&mut rest)?).ok_or_else(|| damaged("unknown locale"))?;
             semantics = Semantics::CURRENT;
         }
         let mut codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
@@ -242,9 +243,9 @@ pub fn over(program: &[u8], rows: &[(Bytes, Bytes)]) -> Result<(Bytes, Option<St
     Ok((runner.finish()?, stopped))
 }
 
-/// The evaluation context of a pushdown plan: no session, only the time zone and `LC_CTYPE` that the plan carries.
+/// The evaluation context of a pushdown plan: no session, only the time zone and locale that the plan carries.
 #[derive(Default)]
-struct Nobody(FormatSettings, Ctype);
+struct Nobody(FormatSettings, Ctype, Stemmers);
 
 impl EvalContext for Nobody {
     fn transaction_timestamp(&self) -> i64 {
@@ -261,6 +262,10 @@ impl EvalContext for Nobody {
 
     fn ctype(&self) -> Ctype {
         self.1
+    }
+
+    fn stemmers(&self) -> Stemmers {
+        self.2
     }
 
     fn setting(&self, _: &str) -> Option<String> {

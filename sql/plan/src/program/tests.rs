@@ -40,6 +40,7 @@ fn stored(count: i32) -> Vec<(Bytes, Bytes)> {
 
 fn program(filter: &[Expr], output: Wanted<'_>, limit: Option<u64>) -> Bytes {
     let parts = Parts {
+        stemmers: crate::databases::Stemmers::default(),
         codec: &codec(),
         ordinals: &[0, 1, 2, 3],
         filter,

@@ -4,6 +4,7 @@ use quorate_sql_types::extended::text_search::Config;
 
 use super::TriggerCall;
 use crate::catalog::BuiltInTrigger;
+use crate::databases::Stemmers;
 use crate::error::{Error, SqlState};
 use crate::functions::vector_of_texts;
 use crate::parse::ddl::TriggerTime;
@@ -12,7 +13,7 @@ use crate::types::Extended;
 use crate::value::{Row, Value};
 
 /// The new row with its vector. An UPDATE keeps the vector unless one of the text columns is `assigned`.
-pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize]) -> Result<Row, Error> {
+pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize], stemmers: Stemmers) -> Result<Row, Error> {
     let misuse = |problem: &str| Error::new(SqlState::new("39P01"), format!("tsvector_update_trigger: {problem}"));
     let (Some(new), TriggerTime::Before) = (call.new, call.trigger.time) else {
         return Err(misuse("must be fired BEFORE INSERT or UPDATE, for each row"));
@@ -42,7 +43,7 @@ pub(super) fn update_vector(call: &TriggerCall<'_>, assigned: &[usize]) -> Resul
     let texts = texts.iter().map(|name| column(name, "a character", &|ty| ty.is_string()));
     let (texts, mut row) = (texts.collect::<Result<Vec<_>, _>>()?, new.to_vec());
     if call.old.is_none() || texts.iter().any(|at| assigned.contains(&call.table.columns[*at].id)) {
-        row[vector] = Value::of(vector_of_texts(config, texts.iter().filter_map(|at| new[*at].as_str()))?);
+        row[vector] = Value::of(vector_of_texts(config, stemmers, texts.iter().filter_map(|at| new[*at].as_str()))?);
     }
     Ok(row)
 }

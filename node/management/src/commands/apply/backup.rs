@@ -37,6 +37,9 @@ impl Model {
             if locale.collation_version.is_some() {
                 require("A database with a default collation", Feature::Collations.level(), self.level)?;
             }
+            if locale.stemmers.is_some() {
+                require("A database with newer stemmers", Feature::NewerStemmers.level(), self.level)?;
+            }
             // A restore often follows the loss of instances.
             if self.level < Feature::GridBackups.level()
                 || self.create_database_on(|it| it.up, name, *replica_sets, at).is_err()

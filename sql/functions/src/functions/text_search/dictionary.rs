@@ -1,14 +1,16 @@
 //! Turns the tokens of a document into lexemes: lower case, stop words and Snowball stems.
 //!
-//! Stored vectors and indexes depend on these results. A new version of the stemmers needs a new feature level.
+//! Stored vectors and indexes depend on these results. A database therefore never changes its stemmers.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
-use rust_stemmers::{Algorithm, Stemmer};
+use rust_stemmers::Algorithm;
 
+use super::stems::stem;
 use super::tokens::{Kind, Token, Tokens};
 use crate::cancel::check_interrupt;
+use crate::databases::Stemmers;
 use crate::error::{Error, SqlState};
 use crate::extended::citext::lower_of;
 use crate::extended::text_search::{Config, MAX_LEXEME_BYTES, Position};
@@ -19,12 +21,21 @@ const MAX_STEMMED_BYTES: usize = 1000;
 /// The rules of one configuration.
 pub(super) struct Dictionary {
     algorithm: Option<Algorithm>,
+    stemmers: Stemmers,
     stop_words: HashSet<&'static str>,
     /// The configuration for words in ASCII letters, if it is another one.
     for_ascii: Option<&'static str>,
 }
 
-static DICTIONARIES: LazyLock<HashMap<&str, Dictionary>> = LazyLock::new(|| {
+type Dictionaries = HashMap<&'static str, Dictionary>;
+
+fn dictionaries(stemmers: Stemmers) -> &'static Dictionaries {
+    static OF_15: LazyLock<Dictionaries> = LazyLock::new(|| build(Stemmers::Postgres15));
+    static OF_18: LazyLock<Dictionaries> = LazyLock::new(|| build(Stemmers::Postgres18));
+    if stemmers == Stemmers::Postgres18 { &OF_18 } else { &OF_15 }
+}
+
+fn build(stemmers: Stemmers) -> Dictionaries {
     macro_rules! with_stop_words {
         ($name:literal, $algorithm:ident) => {
             ($name, Some(Algorithm::$algorithm), include_str!(concat!("stop_words/", $name, ".txt")))
@@ -53,9 +64,9 @@ static DICTIONARIES: LazyLock<HashMap<&str, Dictionary>> = LazyLock::new(|| {
     ];
     HashMap::from(languages.map(|(name, algorithm, stop_words)| {
         let for_ascii = (name == "russian").then_some("english");
-        (name, Dictionary { algorithm, stop_words: stop_words.split_whitespace().collect(), for_ascii })
+        (name, Dictionary { algorithm, stemmers, stop_words: stop_words.split_whitespace().collect(), for_ascii })
     }))
-});
+}
 
 /// A token with its place in the document.
 pub(super) struct Word<'a> {
@@ -66,31 +77,10 @@ pub(super) struct Word<'a> {
     pub lexeme: Option<String>,
 }
 
-/// The stem of a word in lower case. The library predates Snowball 2, which PostgreSQL uses, so this adds the newer
-/// rules for diaereses.
-fn stem(algorithm: Algorithm, word: &str) -> String {
-    let apply = |word: &str| Stemmer::create(algorithm).stem(word).into_owned();
-    match algorithm {
-        Algorithm::Russian => apply(&word.replace('ё', "е")),
-        Algorithm::French if word.contains(['ë', 'ï']) => {
-            // The consonant H stands for the diaeresis. An ï may begin a noun or adjective suffix but no verb ending,
-            // so elsewhere it becomes ù, a vowel that no suffix has.
-            let mut marked = String::new();
-            for (n, part) in word.replace('ë', "He").split('ï').enumerate() {
-                let begins_suffix = ["qu", "sm", "st", "té", "f", "v", "c"].iter().any(|rest| part.starts_with(rest));
-                marked.extend((n > 0).then_some(if begins_suffix { "Hi" } else { "Hù" }));
-                marked.push_str(part);
-            }
-            apply(&marked).replace("Hi", "ï").replace("Hù", "ï").replace("He", "ë").replace('H', "")
-        }
-        _ => apply(word),
-    }
-}
-
 impl Dictionary {
     /// The rules of a configuration. Errors: 42704.
-    pub fn of(config: Config) -> Result<&'static Dictionary, Error> {
-        DICTIONARIES.get(config.name()).ok_or_else(|| {
+    pub fn of(config: Config, stemmers: Stemmers) -> Result<&'static Dictionary, Error> {
+        dictionaries(stemmers).get(config.name()).ok_or_else(|| {
             let message = format!("text search configuration with OID {} does not exist", config.oid());
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })
@@ -101,7 +91,7 @@ impl Dictionary {
         let rules = match token.kind {
             _ if token.text.len() > MAX_STEMMED_BYTES => return Some(lower),
             Kind::AsciiWord | Kind::AsciiCompound | Kind::AsciiPart => {
-                self.for_ascii.and_then(|name| DICTIONARIES.get(name)).unwrap_or(self)
+                self.for_ascii.and_then(|name| dictionaries(self.stemmers).get(name)).unwrap_or(self)
             }
             Kind::Word | Kind::Compound | Kind::Part => self,
             _ => return Some(lower),
@@ -109,7 +99,7 @@ impl Dictionary {
         if rules.stop_words.contains(lower.as_str()) {
             return None;
         }
-        let stem = rules.algorithm.map(|algorithm| stem(algorithm, &lower));
+        let stem = rules.algorithm.map(|algorithm| stem(algorithm, self.stemmers, &lower));
         Some(stem.filter(|stem| !stem.is_empty()).unwrap_or(lower))
     }
 
@@ -139,7 +129,7 @@ mod tests {
 
     #[test]
     fn each_configuration_has_a_dictionary() {
-        assert!(Config::all().all(|config| Dictionary::of(config).is_ok()));
-        assert_eq!(Config::all().count(), DICTIONARIES.len());
+        assert!(Config::all().all(|config| Dictionary::of(config, Stemmers::default()).is_ok()));
+        assert_eq!(Config::all().count(), dictionaries(Stemmers::default()).len());
     }
 }

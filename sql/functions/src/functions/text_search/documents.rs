@@ -8,6 +8,7 @@ use super::headline::headline;
 use super::headline_options::Options;
 use super::{Context, downcast, text, with_dictionary};
 use crate::cancel::check_interrupt;
+use crate::databases::Stemmers;
 use crate::error::{Error, SqlState};
 use crate::extended::json::{Json, Jsonb, Kind, Quoted};
 use crate::extended::text_search::{Config, Position, TsVector};
@@ -62,8 +63,12 @@ fn vector_of(dictionary: &Dictionary, text: &str) -> Result<TsVector, Error> {
 ///
 /// # Errors
 /// 54000.
-pub fn vector_of_texts<'t>(config: Config, texts: impl Iterator<Item = &'t str>) -> Result<TsVector, Error> {
-    let (dictionary, mut builder) = (Dictionary::of(config)?, VectorBuilder::default());
+pub fn vector_of_texts<'t>(
+    config: Config,
+    stemmers: Stemmers,
+    texts: impl Iterator<Item = &'t str>,
+) -> Result<TsVector, Error> {
+    let (dictionary, mut builder) = (Dictionary::of(config, stemmers)?, VectorBuilder::default());
     for text in texts {
         builder.append(dictionary, text)?;
     }
