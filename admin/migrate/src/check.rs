@@ -12,6 +12,7 @@ use std::fmt;
 use quorate_shell::wire::Report;
 
 use self::stand_in::StandIn;
+use crate::locale::Locale;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan, Step, view_of_rule};
 use crate::session::{Session, identifier};
 use crate::source::{Source, read_tsvector_columns};
@@ -20,8 +21,8 @@ use crate::{Args, Error, describe};
 
 /// The part of a statement that a report quotes.
 const EXCERPT_CHARS: usize = 200;
-/// The newest PostgreSQL whose stemmers equal the target's.
-const STEMMER_VERSION: u32 = 15;
+/// The newest PostgreSQL whose stemmers a target can have.
+const STEMMER_VERSION: u32 = 18;
 
 struct Refusal {
     label: String,
@@ -99,7 +100,7 @@ impl Findings {
         !self.refusals.is_empty()
     }
 
-    fn refuse(&mut self, label: String, reason: String, remedy: String) -> usize {
+    pub(crate) fn refuse(&mut self, label: String, reason: String, remedy: String) -> usize {
         self.refusals.push(Refusal { label, reason, remedy, dependents: Vec::new() });
         self.refusals.len() - 1
     }
@@ -227,8 +228,13 @@ async fn try_steps(
 }
 
 /// Warns of stored lexemes that the target's stemmers may not reproduce.
-async fn tsvector_warnings(args: &Args, plan: &Plan, source: &mut Source) -> Result<Vec<String>, Error> {
-    if source.major_version <= STEMMER_VERSION {
+async fn tsvector_warnings(
+    args: &Args,
+    plan: &Plan,
+    source: &mut Source,
+    chosen: &Locale,
+) -> Result<Vec<String>, Error> {
+    if source.major_version <= STEMMER_VERSION && source.locale.has_newer_stemmers == chosen.has_newer_stemmers {
         return Ok(Vec::new());
     }
     let columns = read_tsvector_columns(&mut source.session).await?;
@@ -315,7 +321,7 @@ pub(crate) async fn run(
         findings.refuse(LARGE_OBJECTS.to_owned(), "large objects are not copied".to_owned(), remedy);
     }
     findings.warnings.extend(source.locale.warnings(&locale));
-    findings.warnings.extend(tsvector_warnings(args, plan, source).await?);
+    findings.warnings.extend(tsvector_warnings(args, plan, source, &locale).await?);
     Ok(findings)
 }
 

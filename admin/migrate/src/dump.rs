@@ -16,6 +16,9 @@ use crate::{Args, Error};
 /// The first pg_restore that accepts `--file=-`.
 const OLDEST_CLIENT: u32 = 12;
 
+/// Begins the names of the publications and replication slots of migrations. They are no part of the schema.
+pub(crate) const OWN_OBJECT_PREFIX: &str = "quorate_migrate_";
+
 /// One object, or one property of an object, such as its comment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entry {
@@ -69,6 +72,7 @@ pub(crate) async fn read(args: &Args, from: &Target, source: &Source) -> Result<
         let new = parse(&script).into_iter().filter(|entry| !known.contains(&entry.id));
         entries.extend(new.map(|entry| Entry { is_post_data: section == "post-data", ..entry }));
     }
+    entries.retain(|entry| !(entry.kind.starts_with("PUBLICATION") && entry.name.contains(OWN_OBJECT_PREFIX)));
     // Otherwise an unknown output format would pass for an empty database.
     let dumped = std::collections::BTreeSet::from_iter(entries.iter().filter_map(|entry| entry.relation.as_ref()));
     match source.tables.iter().find(|table| !dumped.contains(&table.oid)) {

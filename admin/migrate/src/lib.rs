@@ -3,12 +3,14 @@
 //! 1. `source` opens one read-only snapshot, and `dump` turns pg_dump's output for it into statements.
 //! 2. `check` tries them all in a scratch database, so a refusal comes before any row is copied.
 //! 3. `load` fills a `staging` database, which gets the requested name last. `rows` copies and verifies each table.
+//! 4. With `--follow`, `follow` then applies the source's later changes until a cutover.
 //!
-//! Invariants: the source is only read. A database with the requested name is complete. No password appears in a
+//! Invariants: only `follow` changes the source. A database with the requested name is complete. No password appears in a
 //! message or on a command line.
 
 mod check;
 mod dump;
+mod follow;
 mod load;
 mod locale;
 mod plan;
@@ -26,6 +28,7 @@ use std::path::PathBuf;
 use quorate_shell::printable;
 use quorate_shell::wire::{Failure, Report, Target};
 
+use crate::dump::Entry;
 use crate::load::Load;
 use crate::plan::{Phase, Plan, SETTING};
 use crate::source::Source;
@@ -48,6 +51,15 @@ pub struct Args {
     /// Only list the objects and rows that Quorate would refuse
     #[arg(long)]
     pub check: bool,
+    /// Keep the source in use: after the copy, apply its changes until --cutover. Resumes an earlier run
+    #[arg(long)]
+    pub follow: bool,
+    /// Verify the copy that --follow keeps current, close the source to writers, and give the copy its name
+    #[arg(long, conflicts_with = "check")]
+    pub cutover: bool,
+    /// Give up a migration with --follow: remove its copy, and its replication slot and publication in the source
+    #[arg(long, conflicts_with_all = ["check", "follow", "cutover"])]
+    pub abort: bool,
     /// Do not scan the source's tables for rows that Quorate would refuse
     #[arg(long)]
     pub no_row_check: bool,
@@ -83,10 +95,15 @@ enum Error {
     /// The message states the cause and the remedy.
     #[error("{0}")]
     Invalid(String),
+    /// The same, for a server that may come back.
+    #[error("{0}")]
+    Unreachable(String),
     #[error("{side}: {failure}")]
     Connection { side: &'static str, failure: Failure },
     #[error("{side}: {}", describe(report))]
     Statement { side: &'static str, report: Report },
+    #[error("another run has taken over this migration")]
+    TakenOver,
     #[error("{object}: {cause}")]
     Object { object: String, cause: Box<Error> },
 }
@@ -123,9 +140,10 @@ pub async fn run(args: Args) -> u8 {
     let outcome = match endpoints(&args) {
         Ok((from, to)) => {
             let mut staging = Staging::new(to);
-            let outcome = tokio::select! {
-                outcome = migrate(&args, &from, &mut staging) => outcome,
-                Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("interrupted".to_owned())),
+            let outcome = if (args.follow && !args.check) || args.cutover || args.abort {
+                Box::pin(follow::run(&args, &from, &mut staging)).await
+            } else {
+                interruptible(migrate(&args, &from, &mut staging)).await
             };
             if args.keep_incomplete && staging.is_resumable() {
                 say(&format!("Kept {}. Run the command again to resume.", staging.name()));
@@ -141,6 +159,14 @@ pub async fn run(args: Args) -> u8 {
         let _ = writeln!(std::io::stderr(), "error: {}", printable::text(&error.to_string()));
         1
     })
+}
+
+/// Ends the work at Ctrl-C.
+async fn interruptible<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    tokio::select! {
+        outcome = work => outcome,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("interrupted".to_owned())),
+    }
 }
 
 fn endpoints(args: &Args) -> Result<(Target, Target), Error> {
@@ -166,22 +192,41 @@ fn endpoints(args: &Args) -> Result<(Target, Target), Error> {
     Ok((from, to))
 }
 
-async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
-    staging.prepare(args.check).await?;
-    let mut source = Source::open(from).await?;
+/// A source, and the steps that the target accepts.
+struct Checked {
+    source: Source,
+    plan: Plan,
+    /// The source's schema, from which the plan was made.
+    entries: Vec<Entry>,
+    warnings: usize,
+}
+
+/// Opens the source at a new snapshot, or at an exported one.
+async fn open_source(args: &Args, from: &Target, snapshot: Option<&str>) -> Result<Source, Error> {
+    let mut source = Source::open(from, snapshot).await?;
     source.keeps_collation = !args.byte_order;
     if args.accept_recomputed {
         source.tables.iter_mut().for_each(|table| table.generated_columns.clear());
     }
+    Ok(source)
+}
+
+/// Reads the schema and tries it in the target. `None` if something is refused.
+async fn read_and_check(args: &Args, from: &Target, staging: &mut Staging) -> Result<Option<Checked>, Error> {
+    staging.prepare(args.check).await?;
+    let mut source = open_source(args, from, None).await?;
     say(&format!("Reading the schema of {} at {}", from.database, source.session.server()));
     let entries = dump::read(args, from, &source).await?;
-    let mut plan = Plan::new(entries, &source, staging.name(), &args.skip)?;
+    let mut plan = Plan::new(entries.clone(), &source, staging.name(), &args.skip)?;
     for label in &plan.skipped {
         say(&format!("Skipped: {label}"));
     }
 
     say(&format!("Checking {} in a scratch database", counted(plan.steps.len() as u64, "statement")));
-    let findings = check::run(args, &mut plan, &mut source, staging).await?;
+    let mut findings = check::run(args, &mut plan, &mut source, staging).await?;
+    if args.follow {
+        follow::check(&plan, &mut source, &mut findings).await?;
+    }
     staging.discard().await?;
     for step in plan.steps.iter().filter(|step| step.kind == SETTING && step.phase == Phase::BeforeRows) {
         say(&format!("Included: {}", step.label));
@@ -189,20 +234,29 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     say(&findings.to_string());
     if findings.has_refusals() {
         say("Nothing was copied.");
+        return Ok(None);
+    }
+    Ok(Some(Checked { source, plan, entries, warnings: findings.warnings.len() }))
+}
+
+fn remind_of_warnings(count: usize) {
+    if count > 0 {
+        say(&format!("Read the {} above before you use the database.", counted(count as u64, "warning")));
+    }
+}
+
+async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
+    let Some(Checked { source, plan, warnings, .. }) = read_and_check(args, from, staging).await? else {
         return Ok(EXIT_REFUSED);
-    } else if args.check {
+    };
+    if args.check {
         return Ok(0);
     }
-
     let load = Load { plan: &plan, from, jobs: args.jobs.into() };
     let (table_count, total) = fill(&load, source, staging).await?;
-    let name = staging.publish().await?;
-    if !findings.warnings.is_empty() {
-        say(&format!(
-            "Read the {} above before you use the database.",
-            counted(findings.warnings.len() as u64, "warning")
-        ));
-    }
+    let name = staging.target().database.clone();
+    staging.publish(&name).await?;
+    remind_of_warnings(warnings);
     say(&format!("Database {name} is ready. Tables: {table_count}. Rows: {total}. All counts and checksums match."));
     Ok(0)
 }

@@ -12,8 +12,8 @@ use quorate_shell::wire::Target;
 
 use crate::plan::{Phase, Plan, Step};
 use crate::rows::{self, Outcome};
-use crate::session::{Session, literal};
-use crate::source::{Source, Table};
+use crate::session::Session;
+use crate::source::{Source, Table, set_sequences};
 use crate::staging::{Progress, Staging};
 use crate::{Error, say};
 
@@ -129,15 +129,8 @@ impl Load<'_> {
     }
 
     pub(crate) async fn set_sequences(&self, source: &Source, target: &mut Session) -> Result<(), Error> {
-        for sequence in source.sequences.iter().filter(|sequence| self.plan.creates(&sequence.oid)) {
-            let (name, value) = (literal(&sequence.name), &sequence.last_value);
-            let set = format!("SELECT pg_catalog.setval({name}, {value}, {})", sequence.is_called);
-            target
-                .value_with_retries(&set)
-                .await
-                .map_err(|error| error.about(&format!("sequence {}", sequence.name)))?;
-        }
-        Ok(())
+        let sequences = source.sequences.iter().filter(|sequence| self.plan.creates(&sequence.oid));
+        set_sequences(&Vec::from_iter(sequences), target).await
     }
 
     /// Builds indexes. Those of one table, with its partitions, are built in order by one session.

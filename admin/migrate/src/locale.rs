@@ -19,10 +19,12 @@ impl Collation {
 }
 
 /// `None` leaves an option at the target's default.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Locale {
     pub(crate) ctype: Option<String>,
     pub(crate) collation: Option<Collation>,
+    /// `STEMMERS 18`.
+    pub(crate) has_newer_stemmers: bool,
 }
 
 impl Locale {
@@ -33,7 +35,8 @@ impl Locale {
             Collation::Icu(tag) => format!(" LOCALE_PROVIDER icu ICU_LOCALE {}", literal(tag)),
             Collation::System(name) => format!(" LC_COLLATE {}", literal(name)),
         });
-        ctype.into_iter().chain(collation).collect()
+        let stemmers = self.has_newer_stemmers.then(|| " STEMMERS 18".to_owned());
+        ctype.into_iter().chain(collation).chain(stemmers).collect()
     }
 
     /// This locale, and then its substitutes from the best to the target's default.
@@ -42,9 +45,13 @@ impl Locale {
         let mut collations = vec![self.collation.clone(), root, None];
         collations.dedup();
         let with = |collation: Option<Collation>| {
-            [self.ctype.clone(), None].map(|ctype| Locale { ctype, collation: collation.clone() })
+            [self.ctype.clone(), None].map(|ctype| Locale { ctype, collation: collation.clone(), ..*self })
         };
-        collations.into_iter().flat_map(with).collect()
+        let mut choices = Vec::from_iter(collations.into_iter().flat_map(with));
+        if self.has_newer_stemmers {
+            choices.extend(Locale { has_newer_stemmers: false, ..self.clone() }.choices());
+        }
+        choices
     }
 
     /// The differences that users will notice in a database with the locale `chosen`.
@@ -77,11 +84,18 @@ mod tests {
 
     #[test]
     fn the_collation_is_given_up_last_and_every_substitute_gets_a_warning() {
-        let own = Locale { ctype: Some("tr_TR.utf8".to_owned()), collation: Some(Collation::Icu("tr".to_owned())) };
+        let own = Locale {
+            ctype: Some("tr_TR.utf8".to_owned()),
+            collation: Some(Collation::Icu("tr".to_owned())),
+            has_newer_stemmers: false,
+        };
         let choices = own.choices();
         assert_eq!(choices[0].options(), " LC_CTYPE 'tr_TR.utf8' LOCALE_PROVIDER icu ICU_LOCALE 'tr'");
         assert_eq!(choices[1].options(), " LOCALE_PROVIDER icu ICU_LOCALE 'tr'");
         assert_eq!(choices.last().unwrap().options(), "");
         assert_eq!(Vec::from_iter(choices.iter().map(|chosen| own.warnings(chosen).len())), [0, 1, 1, 2, 1, 2]);
+        let newer = Locale { has_newer_stemmers: true, ..own }.choices();
+        assert!(newer[..6].iter().all(|choice| choice.options().ends_with(" STEMMERS 18")));
+        assert_eq!(newer[6..], choices);
     }
 }

@@ -149,6 +149,8 @@ impl Plan {
                 let mut dependencies = entry.dependencies.clone();
                 dependencies.extend((!is_first).then_some(entry.id));
                 let creates = is_first.then_some(entry.id);
+                // A replica identity affects no result, and `--follow` needs one for a table without a key.
+                let is_optional = !is_first && sql.starts_with("ALTER TABLE ") && sql.contains(" REPLICA IDENTITY ");
                 plan.steps.push(Step {
                     label,
                     kind: entry.kind.clone(),
@@ -157,7 +159,7 @@ impl Plan {
                     creates,
                     dependencies,
                     table: None,
-                    is_optional: false,
+                    is_optional,
                 });
             }
         }

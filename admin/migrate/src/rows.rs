@@ -70,7 +70,7 @@ fn fields(row: &[u8]) -> impl Iterator<Item = &[u8]> {
     row.strip_suffix(b"\n").unwrap_or(row).split(|byte| *byte == b'\t')
 }
 
-fn shortened(value: &[u8]) -> String {
+pub(crate) fn shortened(value: &[u8]) -> String {
     let shown = String::from_utf8_lossy(&value[..value.len().min(SHOWN_BYTES)]);
     format!("{}{}", shown.trim_matches(char::REPLACEMENT_CHARACTER), if value.len() > SHOWN_BYTES { "…" } else { "" })
 }
@@ -243,6 +243,20 @@ pub(crate) async fn copy_and_verify(
     let kept = if kept > 0 { format!(" ({kept} from the earlier run)") } else { String::new() };
     say(&format!("{label}: {}{kept}, checksum {:016x} matches", counted(found.rows(), "row"), found.checksum() >> 64));
     Ok(Outcome::Equal { rows: found.rows() })
+}
+
+/// Compares a table on both servers, and returns the number of its rows.
+pub(crate) async fn verify(table: &Table, source: &mut Session, target: &mut Session) -> Result<u64, Error> {
+    let reporter = || Reporter { label: &table.name, estimated_rows: table.estimated_rows, reported: Instant::now() };
+    let (mut of_source, mut of_target) = (reporter(), reporter());
+    source.send(&table.copy_out("")).await?;
+    let ((expected, _), found) =
+        tokio::try_join!(read_digest(source, u64::MAX, &mut of_source), read_back(target, table, &mut of_target))?;
+    if found != expected {
+        let difference = difference::explain(table, (source, &expected), (target, &found)).await?;
+        return Err(Error::Invalid(format!("the copy differs: {difference}")));
+    }
+    Ok(found.rows())
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ impl Session {
     pub(crate) async fn open(target: &Target, side: &'static str) -> Result<Session, Error> {
         let (connection, _) = Connection::open(target, 0).await.map_err(|failure| match failure {
             Failure::Unreachable(cause) => {
-                Error::Invalid(format!("cannot reach the {side}: {cause}; {}", remedy(side)))
+                Error::Unreachable(format!("cannot reach the {side}: {cause}; {}", remedy(side)))
             }
             failure => Error::Connection { side, failure },
         })?;
@@ -70,6 +70,11 @@ impl Session {
     /// Sends statements without waiting for their results.
     pub(crate) async fn send(&mut self, sql: &str) -> Result<(), Error> {
         self.connection.query(sql).await.map_err(|failure| self.lost(failure))
+    }
+
+    /// Sends a message in a replication stream.
+    pub(crate) async fn send_copy_data(&mut self, data: &[u8]) -> Result<(), Error> {
+        self.connection.copy_data(data).await.map_err(|failure| self.lost(failure))
     }
 
     /// The next event; `None` when the session is ready again. After a statement's error it is ready too.

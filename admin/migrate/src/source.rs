@@ -11,9 +11,11 @@ use crate::settings::Settings;
 
 pub(crate) const SIDE: &str = "source";
 const OLDEST_VERSION: u32 = 10;
+/// The sequences that are read or set in one round trip.
+const SEQUENCES_AT_ONCE: usize = 100;
 
 /// The relations that pg_dump includes, as `c`, with their qualified names.
-const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, c.relpages, c.reltoastrelid,
+pub(crate) const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, c.relpages, c.reltoastrelid,
         format('%I.%I', n.nspname, c.relname) AS name
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' AND NOT EXISTS
@@ -85,11 +87,26 @@ impl Table {
     }
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Sequence {
     pub(crate) oid: String,
     pub(crate) name: String,
     pub(crate) last_value: String,
     pub(crate) is_called: bool,
+}
+
+/// Gives sequences of the target the positions of these.
+pub(crate) async fn set_sequences(sequences: &[&Sequence], target: &mut Session) -> Result<(), Error> {
+    for chunk in sequences.chunks(SEQUENCES_AT_ONCE) {
+        let set = |it: &&Sequence| {
+            format!("SELECT pg_catalog.setval({}, {}, {});", literal(&it.name), it.last_value, it.is_called)
+        };
+        target
+            .value_with_retries(&String::from_iter(chunk.iter().map(set)))
+            .await
+            .map_err(|error| error.about("sequences"))?;
+    }
+    Ok(())
 }
 
 pub(crate) struct Source {
@@ -126,7 +143,8 @@ impl Source {
         Ok(session)
     }
 
-    pub(crate) async fn open(from: &Target) -> Result<Source, Error> {
+    /// Begins the transaction, with a new snapshot or with one that a replication slot has exported.
+    pub(crate) async fn open(from: &Target, exported: Option<&str>) -> Result<Source, Error> {
         let mut session = Session::open(from, SIDE).await?;
         let defaults = "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings')";
         let [version, standard_strings] = session.row(defaults).await?;
@@ -144,6 +162,9 @@ impl Source {
         let locked = session.rows(&tables).await?;
         let locks = locked.iter().map(|[_, name]| format!("LOCK TABLE ONLY {name} IN ACCESS SHARE MODE;"));
         session.query(&format!("{BEGIN}; {}", String::from_iter(locks))).await?;
+        if let Some(exported) = exported {
+            session.query(&format!("SET TRANSACTION SNAPSHOT {}", literal(exported))).await?;
+        }
         let [snapshot] = session.row("SELECT pg_export_snapshot()").await?;
         verify_locked(&locked, &session.rows(&tables).await?)?;
 
@@ -167,7 +188,11 @@ impl Source {
             snapshot,
             major_version,
             name,
-            locale: Locale { ctype: Some(ctype), collation: (sorts_by_bytes != "t").then_some(collation) },
+            locale: Locale {
+                ctype: Some(ctype),
+                collation: (sorts_by_bytes != "t").then_some(collation),
+                has_newer_stemmers: major_version >= 18,
+            },
             keeps_collation: true,
             has_standard_strings: standard_strings == "on",
             settings,
@@ -228,11 +253,15 @@ pub(crate) async fn read_tsvector_columns(session: &mut Session) -> Result<Vec<[
 }
 
 /// Sequences ignore snapshots. Read after the snapshot, each is at or beyond every value in the copied rows.
-async fn read_sequences(session: &mut Session) -> Result<Vec<Sequence>, Error> {
+pub(crate) async fn read_sequences(session: &mut Session) -> Result<Vec<Sequence>, Error> {
     let mut sequences = Vec::new();
-    for [oid, name] in session.rows(&format!("SELECT oid, name FROM {RELATIONS} WHERE relkind = 'S'")).await? {
-        let [last_value, is_called] = session.row(&format!("SELECT last_value, is_called FROM {name}")).await?;
-        sequences.push(Sequence { oid, name, last_value, is_called: is_called == "t" });
+    let listed = session.rows::<2>(&format!("SELECT oid, name FROM {RELATIONS} WHERE relkind = 'S'")).await?;
+    for chunk in listed.chunks(SEQUENCES_AT_ONCE) {
+        let queries = chunk.iter().map(|[_, name]| format!("SELECT last_value, is_called FROM {name};"));
+        for ([oid, name], [last_value, is_called]) in chunk.iter().zip(session.rows(&String::from_iter(queries)).await?)
+        {
+            sequences.push(Sequence { oid: oid.clone(), name: name.clone(), last_value, is_called: is_called == "t" });
+        }
     }
     Ok(sequences)
 }

@@ -69,6 +69,29 @@ impl Staging {
         &self.name
     }
 
+    /// The grid, with the final name.
+    pub(crate) fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// The name of the complete copy while it follows the source. A run without `--follow` leaves it alone.
+    pub(crate) fn following_name(&self) -> String {
+        let (start, hash) = self.prefix.rsplit_once("_incomplete_").unwrap_or_default();
+        format!("{start}_following_{hash}")
+    }
+
+    pub(crate) async fn databases(&self) -> Result<Vec<String>, Error> {
+        Ok(self.administer(DATABASES).await?.concat())
+    }
+
+    /// Drops the databases that killed runs have left behind.
+    pub(crate) async fn drop_leftovers(&self) -> Result<(), Error> {
+        for leftover in self.leftovers(&self.databases().await?) {
+            self.administer(&format!("DROP DATABASE IF EXISTS {}", identifier(leftover))).await?;
+        }
+        Ok(())
+    }
+
     async fn connect_to(&self, database: &str) -> Result<Session, Error> {
         let mut target = self.target.clone();
         database.clone_into(&mut target.database);
@@ -82,7 +105,12 @@ impl Staging {
 
     /// Opens a further session for loading. The settings that were copied from the source must not restrict it.
     pub(crate) async fn connect_to_load(&self) -> Result<Session, Error> {
-        let mut session = self.connect().await?;
+        self.connect_to_write(&self.name).await
+    }
+
+    /// The same for any database of the grid.
+    pub(crate) async fn connect_to_write(&self, database: &str) -> Result<Session, Error> {
+        let mut session = self.connect_to(database).await?;
         session.query("SET ROLE NONE; SET default_transaction_read_only = off").await?;
         session.apply_settings().await?;
         Ok(session)
@@ -93,7 +121,7 @@ impl Staging {
     }
 
     /// Runs a statement in the maintenance database. A session kept open could time out during a long copy.
-    async fn administer(&self, sql: &str) -> Result<Vec<Vec<String>>, Error> {
+    pub(crate) async fn administer(&self, sql: &str) -> Result<Vec<Vec<String>>, Error> {
         let mut session = self.connect_to("postgres").await?;
         let result = session.query(sql).await;
         session.close().await;
@@ -118,7 +146,7 @@ impl Staging {
                  URL with another name than {name:?}"
             )));
         }
-        let databases = self.administer(DATABASES).await?.concat();
+        let databases = self.databases().await?;
         if databases.contains(name) {
             let why = format!("the target already has a database {name:?}; drop it, or end the URL with another name");
             if !is_check {
@@ -131,7 +159,7 @@ impl Staging {
 
     /// Takes over a leftover that was made by the same plan, and drops all others.
     pub(crate) async fn resume(&mut self, fingerprint: u128) -> Result<Option<(Session, Progress)>, Error> {
-        let databases = self.administer(DATABASES).await?.concat();
+        let databases = self.databases().await?;
         let mut resumed = None;
         for leftover in self.leftovers(&databases) {
             // The session of a concurrent run protects its database from both statements.
@@ -210,12 +238,12 @@ impl Staging {
         self.may_exist = true;
         let create = format!("CREATE DATABASE {} TEMPLATE template0", identifier(&self.name));
         let mut choices = wanted.choices().into_iter().peekable();
-        let mut chosen = Locale { ctype: None, collation: None };
+        let mut chosen = Locale::default();
         while let Some(locale) = choices.next() {
             match self.create_uninterrupted(create.clone() + &locale.options()).await {
                 Err(error)
                     if choices.peek().is_some()
-                        && matches!(error.code(), Some("0A000" | "42704" | "42809" | "22023")) => {}
+                        && matches!(error.code(), Some("0A000" | "42704" | "42809" | "22023" | "42601")) => {}
                 created => {
                     chosen = created.map(|()| locale)?;
                     break;
@@ -238,9 +266,8 @@ impl Staging {
         Ok(())
     }
 
-    /// Gives the database its final name, and returns that. Fails if the name was taken meanwhile.
-    pub(crate) async fn publish(&mut self) -> Result<&str, Error> {
-        let name = &self.target.database;
+    /// Gives the database a name that outlasts the run. Fails if the name was taken meanwhile.
+    pub(crate) async fn publish(&mut self, name: &str) -> Result<(), Error> {
         let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&self.name), identifier(name));
         let mut backoff = Backoff::default();
         while let Err(error) = self.administer(&rename).await {
@@ -250,7 +277,7 @@ impl Staging {
             backoff.pause(error).await?;
         }
         self.may_exist = false;
-        Ok(name)
+        Ok(())
     }
 }
 

@@ -98,6 +98,8 @@ pub struct Target {
     password: Option<Password>,
     /// Also answer requests for an MD5 or cleartext password, which only PostgreSQL servers make.
     pub allows_legacy_passwords: bool,
+    /// Asks for a session that can also stream logical replication.
+    pub is_replication: bool,
     /// The TLS parameters, as libpq's environment variables.
     tls_variables: Vec<(&'static str, String)>,
 }
@@ -214,6 +216,7 @@ impl FromStr for Target {
         Ok(Target {
             tls_variables: tls_variables.iter().filter_map(|(name, value)| Some((*name, (*value)?.into()))).collect(),
             allows_legacy_passwords: false,
+            is_replication: false,
             names_database: config.get_dbname().is_some(),
             servers,
             user: config.get_user().map(str::to_string).unwrap_or_else(default_user),
@@ -458,6 +461,7 @@ impl Connection {
         if let Some(options) = &target.options {
             parameters.push(("options", options));
         }
+        parameters.extend(target.is_replication.then_some(("replication", "database")));
         frontend::startup_message(parameters, &mut message)?;
         connection.send(&message).await?;
         let mut is_bound = false;
@@ -652,6 +656,10 @@ impl Connection {
     /// Reads one message. Safe to drop: what was read stays in the buffer.
     async fn receive(&mut self) -> Result<Message, Failure> {
         loop {
+            // The library lacks CopyBothResponse, which has the same body as CopyOutResponse.
+            if let Some(tag @ b'W') = self.input.first_mut() {
+                *tag = b'H';
+            }
             if let Some(message) = Message::parse(&mut self.input)? {
                 return Ok(message);
             }

@@ -55,6 +55,7 @@ mod losses;
 mod management;
 mod memory;
 mod migrate;
+mod migrate_follow;
 mod nesting;
 mod ordered_sequences;
 mod package;

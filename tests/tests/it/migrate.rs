@@ -9,7 +9,7 @@ use quorate_tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
-fn migrate(source: &Postgres, grid: &Grid) -> Command {
+pub(crate) fn migrate(source: &Postgres, grid: &Grid) -> Command {
     migrate_from(source, "demo", grid)
 }
 
@@ -22,7 +22,7 @@ fn migrate_from(source: &Postgres, database: &str, grid: &Grid) -> Command {
 }
 
 /// Runs the command, checks its exit code and that it prints each of `parts`, and returns all that it printed.
-async fn expect_run(command: &mut Command, code: i32, parts: &[&str]) -> String {
+pub(crate) async fn expect_run(command: &mut Command, code: i32, parts: &[&str]) -> String {
     let output = tokio::time::timeout(4 * SETTLE, command.output()).await.unwrap().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{text}");
@@ -32,7 +32,7 @@ async fn expect_run(command: &mut Command, code: i32, parts: &[&str]) -> String 
     text
 }
 
-fn session(grid: &Grid, database: &str) -> Session {
+pub(crate) fn session(grid: &Grid, database: &str) -> Session {
     Gateways { database: database.to_owned(), ..grid.gateways() }.only(0)
 }
 

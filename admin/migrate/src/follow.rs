@@ -1,0 +1,167 @@
+//! `--follow`, `--cutover` and `--abort`: a migration whose source stays in use.
+//!
+//! ```text
+//! check -> publication, slot -> copy at the slot's snapshot -> apply changes ... -> verify -> pause -> rename
+//!                               NAME_incomplete_…              NAME_following_…                        NAME
+//! ```
+//!
+//! Invariants: the following database equals the source at the position that it records. Each change to the source is
+//! announced first. Every exit either removes the replication slot or says that it still retains WAL.
+
+mod apply;
+mod batch;
+mod cutover;
+mod pgoutput;
+mod publisher;
+mod state;
+
+use quorate_shell::wire::Target;
+
+pub(crate) use self::publisher::check;
+
+use self::apply::{Applier, Stop};
+use self::publisher::Publisher;
+use self::state::State;
+use crate::load::Load;
+use crate::session::identifier;
+use crate::staging::Staging;
+use crate::{Args, Checked, EXIT_REFUSED, Error, dump, interruptible, say};
+
+/// The servers and names of one migration.
+struct Migration<'a> {
+    args: &'a Args,
+    from: &'a Target,
+    staging: &'a Staging,
+    /// The name of the following database.
+    database: String,
+}
+
+/// Runs `--follow`, `--cutover`, both in this order, or `--abort`. Returns the exit code.
+pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
+    let (database, name) = (staging.following_name(), staging.target().database.clone());
+    let databases = staging.databases().await?;
+    if !databases.contains(&database) {
+        if databases.contains(&name) && cutover::finish_if_renamed(from, staging).await? {
+            return Ok(0);
+        } else if args.abort {
+            let mut guard = Publisher::connect(from, publisher::slot_name(from, staging.target())).await?;
+            guard.lock().await?;
+            return abort(guard, staging).await;
+        } else if !args.follow {
+            return Err(Error::Invalid(format!("no migration to {name:?} is in progress; start one with --follow")));
+        } else if !copy(args, from, staging).await? {
+            return Ok(EXIT_REFUSED);
+        }
+    }
+    let mut target = staging.connect_to_write(&database).await?;
+    let state = State::load(&mut target).await?;
+    let mut guard = Publisher::connect(from, state.slot.clone()).await?;
+    state.require_source(&mut guard).await?;
+    guard.lock().await?;
+    // A running follower stops at its next commit, and cannot reconnect.
+    let run = state::take_over(&mut target).await?;
+    cutover::reopen(&mut guard, &mut target).await?;
+    target.close().await;
+    if args.abort {
+        return abort(guard, staging).await;
+    }
+    let migration = Migration { args, from, staging, database };
+    let applier = Applier::new(&migration, &state, run);
+    let outcome = if args.cutover {
+        cutover::run(&migration, &state, applier, guard).await
+    } else {
+        guard.close().await;
+        follow(applier).await
+    };
+    if outcome.is_err() {
+        say(&format!(
+            "The replication slot {} still retains WAL on the source, whose disk fills while nothing follows it. \
+             Go on with --follow or --cutover, or remove the slot with --abort.",
+            state.slot
+        ));
+    }
+    outcome.map(|()| 0)
+}
+
+async fn follow(mut applier: Applier<'_>) -> Result<(), Error> {
+    say("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
+    match interruptible(applier.run(Stop::Never)).await {
+        Err(Error::TakenOver) => {
+            say("Another run has taken over.");
+            Ok(())
+        }
+        outcome => outcome,
+    }
+}
+
+/// Creates the following database. Returns false if the check refuses something.
+async fn copy(args: &Args, from: &Target, staging: &mut Staging) -> Result<bool, Error> {
+    let Some(checked) = interruptible(crate::read_and_check(args, from, staging)).await? else { return Ok(false) };
+    let slot = publisher::slot_name(from, staging.target());
+    let mut guard = Publisher::connect(from, slot.clone()).await?;
+    guard.lock().await?;
+    let copied = interruptible(copy_at_slot(args, from, staging, checked, &slot)).await;
+    // A new copy needs a new snapshot, and so a new slot.
+    if copied.is_err()
+        && staging.databases().await.is_ok_and(|all| !all.contains(&staging.following_name()))
+        && guard.remove().await.is_ok()
+    {
+        say("The replication slot and the publication are removed from the source.");
+    } else if copied.is_err() {
+        say(&format!("The replication slot {slot} may still retain WAL on the source. Remove it with --abort."));
+    }
+    guard.close().await;
+    copied.map(|()| true)
+}
+
+async fn copy_at_slot(
+    args: &Args,
+    from: &Target,
+    staging: &mut Staging,
+    Checked { source, plan, entries, warnings }: Checked,
+    slot: &str,
+) -> Result<(), Error> {
+    let tables = source.tables.iter().filter(|table| plan.creates(&table.oid));
+    let tables = Vec::from_iter(tables.map(|table| table.name.clone()));
+    // A slot waits for all open writers, which may be waiting for this session's locks.
+    source.session.close().await;
+    say(&format!(
+        "Creating the publication and the replication slot {slot} in the source. The slot waits for open transactions, \
+         and retains WAL until --cutover or --abort."
+    ));
+    let mut publisher = Publisher::connect(from, slot.to_owned()).await?;
+    publisher.remove().await?;
+    publisher.publish(&tables).await?;
+    let snapshot = publisher::export_snapshot(from, Some(slot)).await?;
+    let mut source = crate::open_source(args, from, Some(&snapshot.name)).await?;
+    snapshot.session.close().await;
+    let state = State::read(args, &plan, &entries, &mut source, &mut publisher).await?;
+    publisher.close().await;
+    state.require_same_schema(&dump::read(args, from, &source).await?)?;
+
+    let (table_count, rows) = crate::fill(&Load { plan: &plan, from, jobs: args.jobs.into() }, source, staging).await?;
+    let mut target = staging.connect_to_load().await?;
+    state.store(&mut target, snapshot.position).await?;
+    target.close().await;
+    staging.publish(&staging.following_name()).await?;
+    crate::remind_of_warnings(warnings);
+    say(&format!("The copy is complete. Tables: {table_count}. Rows: {rows}. All counts and checksums match."));
+    Ok(())
+}
+
+async fn abort(mut publisher: Publisher, staging: &Staging) -> Result<u8, Error> {
+    say(&format!("Removing the replication slot and the publication {} from the source", publisher.slot));
+    publisher.remove().await?;
+    staging
+        .administer(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", identifier(&staging.following_name())))
+        .await?;
+    staging.drop_leftovers().await?;
+    for other in publisher.other_slots().await? {
+        say(&format!(
+            "The slot {other} belongs to a migration with another target URL, and still retains WAL on the source."
+        ));
+    }
+    publisher.close().await;
+    say("The migration is aborted.");
+    Ok(0)
+}

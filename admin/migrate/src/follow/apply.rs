@@ -1,0 +1,302 @@
+//! Applies the source's stream of changes to the following database.
+//!
+//! Each target transaction has one or more whole source transactions, and records the position behind them. The source
+//! is told a position only after that has been committed. After any failure all connections are dropped, and the
+//! stream starts again at the recorded position, which also settles a commit whose outcome was unknown.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorate_shell::wire::Failure;
+
+use super::Migration;
+use super::batch::Batch;
+use super::pgoutput::{self, Lsn, Malformed, Message, Relation};
+use super::publisher::{self, Publisher};
+use super::state::{self, State};
+use crate::session::{Session, identifier, literal};
+use crate::source::SIDE;
+use crate::{Error, counted, say};
+
+/// Changes are written once their messages have this size.
+const BATCH_BYTES: usize = 2 << 20;
+/// Source transactions are collected for this long before they are committed together.
+const BATCH_TIME: Duration = Duration::from_millis(200);
+/// The time without a message after which the source is asked for its position.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// WAL without changes to apply is confirmed at this interval, and the lag is printed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The source does not answer while it decodes a large transaction of other tables.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
+/// The time for which a failure is retried if nothing is applied meanwhile.
+const OUTAGE_MAX: Duration = Duration::from_secs(900);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    Never,
+    /// Once exactly the transactions that commit before this position are applied.
+    At(Lsn),
+}
+
+pub(super) struct Applier<'a> {
+    migration: &'a Migration<'a>,
+    state: &'a State,
+    /// The number under which it may write.
+    run: String,
+    stream: Option<Stream>,
+}
+
+/// The connections of one attempt, and the changes that it has not committed.
+struct Stream {
+    changes: Session,
+    publisher: Publisher,
+    target: Session,
+    /// A message that lies beyond the last stop.
+    held: Option<Message>,
+    batches: BTreeMap<u32, Batch>,
+    batch_bytes: usize,
+    is_in_source_transaction: bool,
+    /// The start of the target's transaction.
+    began: Option<Instant>,
+    /// All transactions before this position have been received.
+    received: Lsn,
+    committed: Lsn,
+    /// The commit time of the last transaction since the last report, and their number.
+    progress: Option<(i64, u64)>,
+    reported: Instant,
+}
+
+/// Whether the same attempt may succeed later.
+fn is_temporary(error: &Error) -> bool {
+    let is_temporary_code =
+        |code: &str| matches!(&code[..code.len().min(2)], "08" | "40" | "57" | "58") || code == "55006";
+    matches!(error, Error::Unreachable(_) | Error::Connection { .. }) || error.code().is_some_and(is_temporary_code)
+}
+
+impl<'a> Applier<'a> {
+    pub(super) fn new(migration: &'a Migration<'a>, state: &'a State, run: String) -> Applier<'a> {
+        Applier { migration, state, run, stream: None }
+    }
+
+    /// Applies changes, and retries after temporary failures. If it is dropped midway, the next call reconnects.
+    pub(super) async fn run(&mut self, stop: Stop) -> Result<(), Error> {
+        let (mut failing_since, mut shown) = (None, String::new());
+        loop {
+            let connected = match self.stream.take() {
+                Some(stream) => Ok(stream),
+                None => self.connect().await,
+            };
+            let error = match connected {
+                Ok(mut stream) => {
+                    let start = stream.committed;
+                    let Err(error) = stream.run(stop, self.state, &self.run).await else {
+                        self.stream = Some(stream);
+                        return Ok(());
+                    };
+                    failing_since = failing_since.filter(|_| stream.committed == start);
+                    error
+                }
+                Err(error) => error,
+            };
+            if !is_temporary(&error) || failing_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
+                return Err(error);
+            }
+            if shown != error.to_string() {
+                shown = error.to_string();
+                say(&format!("  Reconnecting: {shown}"));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    pub(super) async fn close(self) {
+        if let Some(stream) = self.stream {
+            tokio::join!(stream.changes.close(), stream.publisher.close(), stream.target.close());
+        }
+    }
+
+    async fn connect(&self) -> Result<Stream, Error> {
+        let Migration { from, staging, database, .. } = self.migration;
+        // A cutover has renamed the database, or an abort has dropped it.
+        if !staging.databases().await?.contains(database) {
+            return Err(Error::TakenOver);
+        }
+        let mut target = staging.connect_to_write(database).await?;
+        // The source has already run triggers and referential actions, and their effects are in the stream.
+        let settings = "SET session_replication_role = replica; SET durable_commit = on; \
+                        SET default_transaction_isolation = 'read committed'";
+        target.query(settings).await?;
+        let position = state::position(&mut target, &self.run).await?;
+        let mut publisher = Publisher::connect(from, self.state.slot.clone()).await?;
+        publisher.free_slot().await?;
+        publisher.require_changes_from(position).await?;
+        let (mut changes, slot) = (publisher::open_replication(from).await?, identifier(&self.state.slot));
+        let options = format!("proto_version '1', publication_names {}", literal(&slot));
+        changes.send(&format!("START_REPLICATION SLOT {slot} LOGICAL {position} ({options})")).await?;
+        Ok(Stream {
+            changes,
+            publisher,
+            target,
+            held: None,
+            batches: BTreeMap::new(),
+            batch_bytes: 0,
+            is_in_source_transaction: false,
+            began: None,
+            received: position,
+            committed: position,
+            progress: None,
+            reported: Instant::now(),
+        })
+    }
+}
+
+fn lost(why: &str) -> Error {
+    Error::Connection { side: SIDE, failure: Failure::Lost(why.to_owned()) }
+}
+
+impl Stream {
+    async fn run(&mut self, stop: Stop, state: &State, run: &str) -> Result<(), Error> {
+        let is_beyond = |position| matches!(stop, Stop::At(stop) if position >= stop);
+        let mut heard = Instant::now();
+        loop {
+            if !self.is_in_source_transaction {
+                if is_beyond(self.received) {
+                    return self.commit(run).await;
+                }
+                let is_report_due = self.reported.elapsed() >= REPORT_INTERVAL;
+                if is_report_due || self.began.is_some_and(|began| began.elapsed() >= BATCH_TIME) {
+                    self.commit(run).await?;
+                }
+                if is_report_due {
+                    self.report().await?;
+                }
+            }
+            match self.next().await? {
+                Some(Message::Begin(position)) if is_beyond(position) => {
+                    self.held = Some(Message::Begin(position));
+                    return self.commit(run).await;
+                }
+                Some(message) => {
+                    self.apply(message, state).await?;
+                    heard = Instant::now();
+                }
+                None if heard.elapsed() > SILENCE_MAX => return Err(lost("the replication stream is silent")),
+                None => self.changes.send_copy_data(&pgoutput::status(self.committed, true)).await?,
+            }
+        }
+    }
+
+    /// `None` if no message comes for a moment.
+    async fn next(&mut self) -> Result<Option<Message>, Error> {
+        if let Some(message) = self.held.take() {
+            return Ok(Some(message));
+        }
+        let Ok(data) = tokio::time::timeout(POLL_INTERVAL, self.changes.next_copy_row()).await else { return Ok(None) };
+        let data = data?.ok_or_else(|| lost("the replication stream has ended"))?;
+        self.batch_bytes += data.len();
+        Ok(Some(pgoutput::decode(data)?))
+    }
+
+    async fn apply(&mut self, message: Message, state: &State) -> Result<(), Error> {
+        match message {
+            Message::Keepalive(position) if !self.is_in_source_transaction => {
+                self.received = self.received.max(position);
+            }
+            Message::Keepalive(_) | Message::Other => {}
+            Message::Begin(_) => {
+                self.is_in_source_transaction = true;
+                self.begin().await?;
+            }
+            Message::Commit(position, time) => {
+                (self.is_in_source_transaction, self.received) = (false, self.received.max(position));
+                self.progress = Some((time, self.progress.map_or(1, |(_, count)| count + 1)));
+            }
+            Message::Relation(relation) => {
+                state.require_same_relation(&relation)?;
+                // The replica identity may have changed.
+                if let Some(mut earlier) = self.batches.insert(relation.oid, batch_for(&relation, state)) {
+                    earlier.flush(&mut self.target).await?;
+                }
+            }
+            Message::Change(oid, change) => {
+                self.batches.get_mut(&oid).ok_or(Malformed)?.add(change)?;
+                if self.batch_bytes >= BATCH_BYTES {
+                    self.flush().await?;
+                }
+            }
+            Message::Truncate(oids) => self.truncate(&oids).await?,
+        }
+        Ok(())
+    }
+
+    async fn begin(&mut self) -> Result<(), Error> {
+        if self.began.is_none() {
+            self.target.query("BEGIN").await?;
+            self.began = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        for batch in self.batches.values_mut() {
+            batch.flush(&mut self.target).await?;
+        }
+        self.batch_bytes = 0;
+        Ok(())
+    }
+
+    async fn truncate(&mut self, oids: &[u32]) -> Result<(), Error> {
+        self.flush().await?;
+        let name = |oid| self.batches.get(oid).map(|batch| format!("ONLY {}", batch.table())).ok_or(Malformed);
+        let tables = oids.iter().map(name).collect::<Result<Vec<_>, _>>()?;
+        match self.target.query(&format!("SAVEPOINT truncating; TRUNCATE {}", tables.join(", "))).await {
+            // The stream names only partitions, so a partitioned table with a foreign key is missing from the list.
+            Err(error) if error.code() == Some("0A000") => {
+                let deletes = String::from_iter(tables.iter().map(|table| format!("DELETE FROM {table}; ")));
+                self.target.query(&format!("ROLLBACK TO truncating; {deletes}")).await?
+            }
+            result => result?,
+        };
+        self.target.query("RELEASE truncating").await.map(drop)
+    }
+
+    async fn commit(&mut self, run: &str) -> Result<(), Error> {
+        debug_assert!(!self.is_in_source_transaction, "a source transaction is committed whole");
+        if self.began.is_none() && self.received == self.committed {
+            return Ok(());
+        }
+        self.begin().await?;
+        // This comes first, so that a run which was taken over does not blame the copy for the other run's changes.
+        if !state::advance(&mut self.target, run, self.committed, self.received).await? {
+            return Err(lost("the recorded position has changed"));
+        }
+        self.flush().await?;
+        self.target.query("COMMIT").await?;
+        (self.began, self.committed) = (None, self.received);
+        self.changes.send_copy_data(&pgoutput::status(self.committed, false)).await
+    }
+
+    async fn report(&mut self) -> Result<(), Error> {
+        if let Some((time, count)) = self.progress.take() {
+            let [bytes, seconds] = self.publisher.lag(self.committed, time).await?;
+            let applied = counted(count, "transaction");
+            say(&format!("Applied {applied}, the last from {seconds} s ago. Behind by {bytes} of WAL."));
+        }
+        self.reported = Instant::now();
+        Ok(())
+    }
+}
+
+fn batch_for(relation: &Relation, state: &State) -> Batch {
+    let (columns, primary_key) = (&relation.columns, state.primary_key(relation.oid));
+    let is_key = |at: &usize| match relation.has_full_identity {
+        true => primary_key.contains(&columns[*at].name),
+        false => columns[*at].is_identity,
+    };
+    let key = Vec::from_iter((0..columns.len()).filter(is_key));
+    // A generated column of the primary key is not sent.
+    let is_unique = !key.is_empty() && (!relation.has_full_identity || key.len() == primary_key.len());
+    let table = format!("{}.{}", identifier(&relation.schema), identifier(&relation.name));
+    Batch::new(table, columns.iter().map(|column| identifier(&column.name)).collect(), is_unique.then_some(key))
+}

@@ -1,0 +1,263 @@
+//! The net effect of many changes to one table, and the statements that bring it about in the target.
+//!
+//! Each stored row that was changed is deleted, and its last version is then inserted. A batch thus takes a few
+//! statements however many changes it has, and no intermediate state can violate a unique constraint.
+
+use std::collections::HashMap;
+
+use super::pgoutput::{Cell, Change, Malformed};
+use crate::Error;
+use crate::session::{Session, literal};
+
+/// The keys in one DELETE.
+const KEYS_AT_ONCE: usize = 1000;
+
+/// The values that identify a row, as a line of COPY's text format without its end.
+type Key = Vec<u8>;
+
+/// A row that is to be inserted.
+struct NewRow {
+    cells: Vec<Cell>,
+    /// The stored row that has its unchanged values.
+    origin: Option<Key>,
+}
+
+pub(super) struct Batch {
+    /// Qualified and quoted, like the columns.
+    table: String,
+    columns: Vec<String>,
+    /// The positions of the columns of a unique key. Without one, a row is identified by all its values.
+    unique_key: Option<Vec<usize>>,
+    /// The stored rows to delete: the values of a key, and the number of rows with it.
+    deleted: HashMap<Key, (Vec<Cell>, usize)>,
+    inserted: HashMap<Key, Vec<NewRow>>,
+}
+
+fn write_cell(cell: &Cell, line: &mut Vec<u8>) {
+    let Cell::Text(text) = cell else { return line.extend(b"\\N") };
+    for byte in text {
+        match b"\\\x08\x0C\n\r\t\x0B".iter().position(|special| special == byte) {
+            Some(at) => line.extend([b'\\', b"\\bfnrtv"[at]]),
+            None => line.push(*byte),
+        }
+    }
+}
+
+fn line_of(cells: &[Cell]) -> Key {
+    let mut line = Vec::new();
+    for cell in cells {
+        write_cell(cell, &mut line);
+        line.push(b'\t');
+    }
+    line.pop();
+    line
+}
+
+fn fields(line: &[u8]) -> Vec<&[u8]> {
+    line.strip_suffix(b"\n").unwrap_or(line).split(|byte| *byte == b'\t').collect()
+}
+
+fn literal_of(cell: &Cell) -> String {
+    if let Cell::Text(text) = cell { literal(&String::from_utf8_lossy(text)) } else { "NULL".to_owned() }
+}
+
+/// Replaces unchanged values by those of an earlier version of the row, where that has them.
+fn fill(cells: &mut [Cell], earlier: &[Cell]) {
+    for (cell, earlier) in cells.iter_mut().zip(earlier) {
+        // The old row of a change has NULL outside its identity, and an unchanged value is never NULL.
+        if *cell == Cell::Unchanged && *earlier != Cell::Null {
+            *cell = earlier.clone();
+        }
+    }
+}
+
+impl Batch {
+    pub(super) fn new(table: String, columns: Vec<String>, unique_key: Option<Vec<usize>>) -> Batch {
+        Batch { table, columns, unique_key, deleted: HashMap::new(), inserted: HashMap::new() }
+    }
+
+    pub(super) fn table(&self) -> &str {
+        &self.table
+    }
+
+    fn key_cells(&self, row: &[Cell]) -> Result<Vec<Cell>, Malformed> {
+        if row.len() != self.columns.len() {
+            return Err(Malformed);
+        }
+        let key = self.unique_key.as_ref();
+        let cells = key.map_or_else(|| row.to_vec(), |key| key.iter().map(|at| row[*at].clone()).collect());
+        if cells.contains(&Cell::Unchanged) { Err(Malformed) } else { Ok(cells) }
+    }
+
+    /// Removes a row, and returns its version in this batch, or else a reference to the stored one.
+    fn remove(&mut self, row: &[Cell]) -> Result<NewRow, Malformed> {
+        let cells = self.key_cells(row)?;
+        let key = line_of(&cells);
+        if let Some(version) = self.inserted.get_mut(&key).and_then(Vec::pop) {
+            return Ok(version);
+        }
+        self.deleted.entry(key.clone()).or_insert((cells, 0)).1 += 1;
+        Ok(NewRow { cells: Vec::new(), origin: Some(key) })
+    }
+
+    pub(super) fn add(&mut self, change: Change) -> Result<(), Malformed> {
+        let row = match change {
+            Change::Insert { new } => NewRow { cells: new, origin: None },
+            Change::Delete { old } => return self.remove(&old).map(drop),
+            Change::Update { old, mut new } => {
+                let earlier = self.remove(old.as_ref().unwrap_or(&new))?;
+                fill(&mut new, &old.unwrap_or_default());
+                fill(&mut new, &earlier.cells);
+                NewRow { cells: new, origin: earlier.origin }
+            }
+        };
+        self.inserted.entry(line_of(&self.key_cells(&row.cells)?)).or_default().push(row);
+        Ok(())
+    }
+
+    /// Writes the batch in the target's open transaction, and empties it.
+    pub(super) async fn flush(&mut self, target: &mut Session) -> Result<(), Error> {
+        let rows = Vec::from_iter(std::mem::take(&mut self.inserted).into_values().flatten());
+        let stored = match self.unique_key.clone() {
+            _ if self.deleted.is_empty() => HashMap::new(),
+            Some(key) => self.delete_by_key(&key, &rows, target).await?,
+            None => self.delete_by_values(target).await.map(|()| HashMap::new())?,
+        };
+        if let Some((key, _)) = self.deleted.drain().find(|(_, (_, missing))| *missing > 0) {
+            let key = crate::rows::shortened(&key).replace('\t', ", ");
+            return Err(Error::Invalid(format!(
+                "table {}: the row ({key}) was changed in the source, but the copy lacks it. Nobody else may write to \
+                 the copy; start over with --abort and --follow",
+                self.table
+            )));
+        }
+        if !rows.is_empty() {
+            let columns =
+                if self.columns.is_empty() { String::new() } else { format!("({})", self.columns.join(", ")) };
+            let copy = format!("COPY {} {columns} FROM STDIN", self.table);
+            target.execute(&copy, Some(&copy_data(&rows, &stored)?)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the deleted rows, with only those values that `rows` lack.
+    async fn delete_by_key(
+        &mut self,
+        key: &[usize],
+        rows: &[NewRow],
+        target: &mut Session,
+    ) -> Result<HashMap<Key, Vec<u8>>, Error> {
+        let is_wanted = |at: usize| key.contains(&at) || rows.iter().any(|row| row.cells[at] == Cell::Unchanged);
+        let returned = self.columns.iter().enumerate().map(|(at, name)| if is_wanted(at) { name } else { "NULL" });
+        let returned = Vec::from_iter(returned).join(", ");
+        let names = Vec::from_iter(key.iter().map(|at| self.columns[*at].as_str())).join(", ");
+        let tuple =
+            |(cells, _): &(Vec<Cell>, usize)| format!("({})", Vec::from_iter(cells.iter().map(literal_of)).join(", "));
+        let (tuples, mut stored) = (Vec::from_iter(self.deleted.values().map(tuple)), HashMap::new());
+        for chunk in tuples.chunks(KEYS_AT_ONCE) {
+            let (table, tuples) = (&self.table, chunk.join(", "));
+            let delete = format!("DELETE FROM ONLY {table} WHERE ({names}) IN ({tuples}) RETURNING {returned}");
+            target.send(&format!("COPY ({delete}) TO STDOUT")).await?;
+            while let Some(line) = target.next_copy_row().await? {
+                let fields = fields(&line);
+                let found = Vec::from_iter(key.iter().filter_map(|at| fields.get(*at).copied())).join(&b'\t');
+                if let Some((_, missing @ 1..)) = self.deleted.get_mut(&found) {
+                    *missing -= 1;
+                }
+                stored.insert(found, line.to_vec());
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Scans the table, and compares values as text: some types have no equality, and in others it ignores details.
+    async fn delete_by_values(&mut self, target: &mut Session) -> Result<(), Error> {
+        let (columns, mut addresses) = (String::from_iter(self.columns.iter().map(|it| format!(", {it}"))), Vec::new());
+        target.send(&format!("COPY (SELECT ctid{columns} FROM ONLY {}) TO STDOUT", self.table)).await?;
+        while let Some(line) = target.next_copy_row().await? {
+            let fields = fields(&line);
+            if let Some((_, missing @ 1..)) = self.deleted.get_mut(&fields[1..].join(&b'\t')) {
+                *missing -= 1;
+                addresses.push(literal(&String::from_utf8_lossy(fields[0])));
+            }
+        }
+        for chunk in addresses.chunks(KEYS_AT_ONCE) {
+            target.query(&format!("DELETE FROM ONLY {} WHERE ctid IN ({})", self.table, chunk.join(", "))).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The rows in COPY's text format. Their unchanged values come from the `stored` lines.
+fn copy_data(rows: &[NewRow], stored: &HashMap<Key, Vec<u8>>) -> Result<Vec<u8>, Malformed> {
+    let mut data = Vec::new();
+    for row in rows {
+        let earlier = row.origin.as_ref().and_then(|key| stored.get(key)).map(|line| fields(line)).unwrap_or_default();
+        for (at, cell) in row.cells.iter().enumerate() {
+            data.extend((at > 0).then_some(b'\t'));
+            match cell {
+                Cell::Unchanged => data.extend(*earlier.get(at).ok_or(Malformed)?),
+                cell => write_cell(cell, &mut data),
+            }
+        }
+        data.push(b'\n');
+    }
+    Ok(data)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    fn text(text: impl ToString) -> Cell {
+        Cell::Text(text.to_string().into())
+    }
+
+    #[test]
+    fn special_characters_are_escaped_as_copy_does() {
+        assert_eq!(line_of(&[text("a\\\t\n\x0B"), Cell::Null, text("")]), b"a\\\\\\t\\n\\v\t\\N\t");
+    }
+
+    #[test]
+    fn a_batch_has_the_effect_of_its_changes() {
+        let mut random = StdRng::seed_from_u64(2);
+        let lines = |table: &BTreeMap<u8, u32>| {
+            HashMap::from_iter(table.iter().map(|(id, n)| (line_of(&[text(id)]), line_of(&[text(id), text(n)]))))
+        };
+        let mut table = BTreeMap::new();
+        for _ in 0..500 {
+            let (stored, mut batch) = (lines(&table), Batch::new("t".into(), vec![String::new(); 2], Some(vec![0])));
+            for _ in 0..random.random_range(0..12) {
+                let (id, other, n) = (random.random_range(0..6), random.random_range(0..6), random.random());
+                let old = vec![text(id), Cell::Null];
+                let change = match table.remove(&id) {
+                    None => {
+                        table.insert(id, n);
+                        Change::Insert { new: vec![text(id), text(n)] }
+                    }
+                    Some(_) if n % 4 == 0 => Change::Delete { old },
+                    Some(kept) => {
+                        let to = if table.contains_key(&other) { id } else { other };
+                        table.insert(to, if n % 4 == 1 { n } else { kept });
+                        let new = vec![text(to), if n % 4 == 1 { text(n) } else { Cell::Unchanged }];
+                        Change::Update { old: (to != id).then_some(old), new }
+                    }
+                };
+                batch.add(change).unwrap();
+            }
+            assert!(batch.deleted.iter().all(|(key, (_, count))| stored.contains_key(key) && *count == 1));
+            let data = copy_data(&Vec::from_iter(batch.inserted.into_values().flatten()), &stored).unwrap();
+            let kept = stored.iter().filter(|(key, _)| !batch.deleted.contains_key(*key)).map(|(_, line)| &line[..]);
+            let mut found = Vec::from_iter(kept.chain(data.split(|byte| *byte == b'\n').filter(|it| !it.is_empty())));
+            let mut expected = Vec::from_iter(lines(&table).into_values());
+            found.sort_unstable();
+            expected.sort_unstable();
+            assert_eq!(found, expected);
+        }
+    }
+}
