@@ -227,9 +227,9 @@ impl Database for MemoryDatabase {
             Moment::Epoch(number) => epoch.number == number,
             Moment::Time(time) => epoch.time <= time,
         });
-        let snapshot = found.ok_or_else(|| moment.is_not_kept())?.1;
+        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| moment.is_not_kept())?;
         let (_, catalog) = state.catalogs.iter().rfind(|(at, _)| *at <= snapshot).expect("there is one from the start");
-        Ok(Arc::new(MemoryPast { database: self.clone(), snapshot, catalog: catalog.clone() }))
+        Ok(Arc::new(MemoryPast { database: self.clone(), epoch, snapshot, catalog: catalog.clone() }))
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {

@@ -31,6 +31,7 @@ mod prepared;
 mod repeat;
 mod roles;
 mod savepoints;
+mod snapshots;
 mod statement;
 mod streams;
 mod temporary;
@@ -95,6 +96,8 @@ pub struct Session {
     open: Option<Open>,
     /// What the block reads, if not the present.
     past: Option<Arc<dyn Past>>,
+    /// The snapshots that the transaction has exported. They stay readable until it ends.
+    exported: Vec<Arc<dyn Past>>,
     /// An epoch is to be made behind the commit.
     wants_epoch: bool,
     serial: u64,
@@ -143,6 +146,7 @@ impl Session {
             chained_modes: TransactionModes::default(),
             open: None,
             past: None,
+            exported: Vec::new(),
             wants_epoch: false,
             serial: 0,
             savepoints: Vec::new(),

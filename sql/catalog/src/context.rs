@@ -161,6 +161,10 @@ pub trait EvalContext: Send + Sync {
     fn row_identifiers(&self) -> Option<&std::sync::Mutex<crate::row_identifiers::RowIdentifiers>> {
         None
     }
+    /// The identifier of the snapshot that the session has exported for this transaction.
+    fn exported_snapshot(&self) -> Option<String> {
+        None
+    }
     /// The process id that was reported to the client.
     fn backend_pid(&self) -> i32;
     /// `None` for a session without a network connection.

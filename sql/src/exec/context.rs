@@ -74,6 +74,8 @@ pub(crate) struct Remembered {
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     pub cursor_rows: CursorRows,
     pub routines: RoutineState,
+    /// The result of `pg_export_snapshot()`.
+    pub exported_snapshot: Mutex<Option<String>>,
     pub scratch: Arc<Scratch>,
     /// Bytes that each stage of a statement may hold.
     pub work_memory: usize,
@@ -98,6 +100,7 @@ impl Remembered {
             temporary,
             cursor_rows,
             routines: RoutineState::default(),
+            exported_snapshot: Mutex::default(),
             scratch,
             work_memory,
             cursor_space: OnceLock::new(),
@@ -337,6 +340,10 @@ impl EvalContext for StatementContext {
     fn row_identifiers(&self) -> Option<&Mutex<RowIdentifiers>> {
         self.remembered.has_transaction_state.store(true, Ordering::Relaxed);
         Some(&self.remembered.row_identifiers)
+    }
+
+    fn exported_snapshot(&self) -> Option<String> {
+        crate::board::locked(&self.remembered.exported_snapshot).clone()
     }
 
     fn backend_pid(&self) -> i32 {

@@ -9,6 +9,7 @@ use crate::storage::{Past, Transaction, TransactionOptions};
 /// A database as it was after one commit.
 pub(super) struct MemoryPast {
     pub database: MemoryDatabase,
+    pub epoch: u64,
     pub snapshot: u64,
     pub catalog: Arc<Catalog>,
 }
@@ -20,6 +21,10 @@ impl std::fmt::Debug for MemoryPast {
 }
 
 impl Past for MemoryPast {
+    fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
     fn catalog(&self) -> Arc<Catalog> {
         self.catalog.clone()
     }

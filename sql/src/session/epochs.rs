@@ -106,6 +106,11 @@ impl Session {
         let Some(past) = found.into_iter().next() else {
             return refuse(SqlState::UNDEFINED_PARAMETER, "refers to a parameter that has no value");
         };
+        self.read_past(past, began)
+    }
+
+    /// Replaces the block's transaction, which has read nothing, by a read-only one at a historical snapshot.
+    pub(super) fn read_past(&mut self, past: Arc<dyn Past>, began: i64) -> Result<(), Error> {
         self.settings.set_modes(TransactionModes { read_only: Some(true), ..TransactionModes::default() });
         let catalog = Some(past.catalog());
         self.past = Some(past);

@@ -26,6 +26,7 @@ use crate::exec::routines::{Nesting, TopLevel};
 use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
 use crate::exec::{Run, StatementContext};
 use crate::parse::Statement;
+use crate::parse::TableLock;
 use crate::parse::ddl::Change;
 use crate::plan::Plan;
 use crate::settings::{Mark, View};
@@ -208,6 +209,15 @@ impl Session {
                 Box::pin(self.enter_past(compiled, &parameters)).await?;
             }
             return Ok(Execution::Done(tag));
+        }
+        match &*statement {
+            Statement::SetSnapshot(identifier) => return Box::pin(self.import_snapshot(identifier)).await,
+            Statement::Query(_) if compiled.parsed.source.exports_snapshot => Box::pin(self.export_snapshot()).await?,
+            // Nothing can change the tables of a historical snapshot.
+            Statement::Lock(lock) if self.past.is_some() && lock.mode == TableLock::AccessShare => {
+                return Ok(Execution::Done(CommandTag::plain("LOCK TABLE")));
+            }
+            _ => {}
         }
         if let Statement::CreateEpoch = &*statement {
             return Box::pin(self.call_epoch_create(end)).await;

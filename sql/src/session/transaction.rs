@@ -209,6 +209,7 @@ impl Session {
         self.block = Block::None;
         self.block_began = None;
         (self.past, self.wants_epoch) = (None, false);
+        self.forget_snapshots();
         self.savepoints.clear();
         self.remembered.forget_transaction();
         self.end_cursors();

@@ -46,6 +46,30 @@ async fn await_only(grid: &Grid, expected: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL's client programs"]
+async fn a_parallel_dump_shows_the_snapshot_that_another_gateway_has_exported() {
+    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    let (mut exporter, folder) = (grid.session(1), tempfile::tempdir().unwrap());
+    let schema = "CREATE TABLE a (id serial PRIMARY KEY, note text); CREATE TABLE b (id int REFERENCES a); \
+                  INSERT INTO a (note) VALUES ('before'); INSERT INTO b VALUES (1)";
+    exporter.batch(schema).await.unwrap();
+    exporter.batch("BEGIN ISOLATION LEVEL REPEATABLE READ").await.unwrap();
+    let snapshot = exporter.value("SELECT pg_export_snapshot()").await.unwrap();
+    grid.session(3).batch("UPDATE a SET note = 'after'; DROP TABLE b").await.unwrap();
+    let dump = async |name: &str, options: &[&str]| {
+        let path = folder.path().join(name).display().to_string();
+        let line = [&["pg_dump", "--format=directory", "--jobs=2", "--file", &path, "demo"], options].concat();
+        client(&grid, 2, "quorate", &line).await.unwrap();
+        client(&grid, 2, "quorate", &["pg_restore", "--file=-", &path]).await.unwrap()
+    };
+    let (old, new) = (dump("old", &["--snapshot", &snapshot]).await, dump("new", &[]).await);
+    assert!(old.contains("1\tbefore") && old.contains("COPY public.b (id) FROM stdin;\n1\n"), "{old}");
+    assert!(new.contains("1\tafter") && new.contains("setval('public.a_id_seq'") && !new.contains("public.b"), "{new}");
+    assert_eq!(exporter.value("SELECT note FROM a").await.unwrap(), "before");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn collation_and_stemmers_hold_at_all_gateways_and_in_copies() {
     let grid = Grid::start().await;
     let mut admin = grid.session(1);

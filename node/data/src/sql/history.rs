@@ -59,6 +59,10 @@ impl std::fmt::Debug for AtEpoch {
 }
 
 impl Past for AtEpoch {
+    fn epoch(&self) -> u64 {
+        self.epoch.number
+    }
+
     fn catalog(&self) -> Arc<Catalog> {
         self.known.catalog.clone()
     }

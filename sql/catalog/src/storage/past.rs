@@ -63,6 +63,8 @@ impl Moment {
 
 /// A database as it was at an epoch, which stays readable as long as this is kept.
 pub trait Past: Send + Sync + std::fmt::Debug {
+    /// The number of its epoch.
+    fn epoch(&self) -> u64;
     /// Its tables.
     fn catalog(&self) -> Arc<Catalog>;
     /// A transaction that reads it, and loses to no writer. It must not be written to.

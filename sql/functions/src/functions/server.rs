@@ -15,6 +15,7 @@ use crate::value::{Numeric, Value};
 
 pub(super) const DEFINITIONS: &[Definition] = &[
     function("current_query() -> text", |context, _| Ok(context.current_query().into())).volatile(),
+    function("pg_export_snapshot() -> text", export_snapshot).volatile(),
     function("pg_postmaster_start_time() -> timestamptz", start_time).stable(),
     // The configuration is read only at the start.
     function("pg_conf_load_time() -> timestamptz", start_time).stable(),
@@ -49,6 +50,11 @@ pub(super) const DEFINITIONS: &[Definition] = &[
 
 fn null(_: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {
     Ok(Value::Null)
+}
+
+fn export_snapshot(context: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {
+    let refusal = || Error::unsupported("exporting a snapshot from here", "Run SELECT pg_export_snapshot() directly.");
+    context.exported_snapshot().map(Value::text).ok_or_else(refusal)
 }
 
 fn start_time(context: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {

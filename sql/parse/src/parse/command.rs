@@ -236,7 +236,7 @@ impl Reader<'_> {
         }
         if self.word("TRANSACTION") {
             if self.word("SNAPSHOT") {
-                return Err(Error::unsupported("SET TRANSACTION SNAPSHOT", "").into());
+                return Ok(Statement::SetSnapshot(self.setting_value()?));
             }
             return Ok(Statement::SetTransaction { modes: self.transaction_modes()?, defaults: None });
         }

@@ -75,6 +75,8 @@ pub enum Statement {
         /// For SESSION CHARACTERISTICS, which sets the defaults of later transactions: how long they last.
         defaults: Option<SetScope>,
     },
+    /// SET TRANSACTION SNAPSHOT, with the identifier.
+    SetSnapshot(String),
     /// SET.
     Set {
         /// How long it lasts.

@@ -136,7 +136,7 @@ fn admit(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
         Statement::Rollback { .. } | Statement::RollbackTo(_) => "ROLLBACK",
         Statement::Savepoint(_) => "SAVEPOINT",
         Statement::Release(_) => "RELEASE",
-        Statement::SetTransaction { .. } => "SET TRANSACTION",
+        Statement::SetTransaction { .. } | Statement::SetSnapshot(_) => "SET TRANSACTION",
         Statement::Copy(_) => "COPY",
         Statement::Prepare { .. } | Statement::Execute { .. } | Statement::Deallocate(_) => "a prepared statement",
         Statement::Declare(_) | Statement::Fetch(_) => "a cursor",

@@ -74,6 +74,7 @@ impl Invocation<'_> {
             | Statement::Savepoint(_)
             | Statement::Release(_)
             | Statement::RollbackTo(_)
+            | Statement::SetSnapshot(_)
             | Statement::SetTransaction { .. } => "transaction control",
             Statement::Copy(_) => "COPY",
             Statement::Prepare { .. } | Statement::Execute { .. } | Statement::Deallocate(_) => "a prepared statement",

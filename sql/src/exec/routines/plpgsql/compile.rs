@@ -271,7 +271,7 @@ pub(super) fn refuse_statement(statement: &Statement) -> Result<(), Error> {
     let message = match statement {
         Statement::Copy(_) => "cannot COPY to/from client in PL/pgSQL",
         _ if is_transaction_command(statement) => "unsupported transaction command in PL/pgSQL",
-        Statement::SetTransaction { .. } => "SET TRANSACTION is not supported in PL/pgSQL",
+        Statement::SetTransaction { .. } | Statement::SetSnapshot(_) => "SET TRANSACTION is not supported in PL/pgSQL",
         Statement::Discard(_) => "DISCARD and CLOSE ALL are not supported in PL/pgSQL",
         Statement::Prepare { .. } | Statement::Deallocate(_) => "prepared statements are not supported in PL/pgSQL",
         _ => return Ok(()),

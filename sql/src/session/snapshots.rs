@@ -1,0 +1,108 @@
+//! Exported snapshots: `pg_export_snapshot()` and SET TRANSACTION SNAPSHOT.
+//!
+//! A snapshot is an epoch, so any gateway can import it. Each transaction that uses it holds the epoch itself. Above
+//! READ COMMITTED the exporter has to see the same rows as the importers, so it reads at that epoch too.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Session;
+use super::statement::interrupted;
+use super::streams::Execution;
+use super::transaction::Block;
+use crate::answer::CommandTag;
+use crate::board::locked;
+use crate::cancel::interruptible;
+use crate::error::{Error, SqlState};
+use crate::settings::Isolation;
+use crate::storage::{Moment, Past};
+
+/// The database's tag and the epoch, from an identifier such as `5A0C11F2-0000002A-1`.
+fn parse_identifier(identifier: &str) -> Option<(u64, u64)> {
+    let (tag, epoch) = identifier.strip_suffix("-1")?.split_once('-')?;
+    Some((u64::from_str_radix(tag, 16).ok()?, u64::from_str_radix(epoch, 16).ok()?))
+}
+
+impl Session {
+    /// Tells the identifiers of different databases apart, whose epochs have the same numbers.
+    fn database_tag(&self) -> u64 {
+        xxh3_64(self.identity.database.as_bytes()) >> 32
+    }
+
+    fn has_run_query(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.has_queried || open.transaction.has_written())
+    }
+
+    /// Holds an epoch: a new one unless a number is given.
+    async fn hold_epoch(&mut self, number: Option<u64>) -> Result<Arc<dyn Past>, Error> {
+        let (database, mut deadline) = (self.database.clone(), self.deadline());
+        let holding = pin!(async {
+            let number = if let Some(number) = number { number } else { database.create_epoch().await? };
+            database.past(Moment::Epoch(number)).await
+        });
+        interruptible(&self.cancel, deadline.as_mut(), None, holding).await.map_err(interrupted)?
+    }
+
+    /// Before a query that calls `pg_export_snapshot()`.
+    pub(super) async fn export_snapshot(&mut self) -> Result<(), Error> {
+        if !self.savepoints.is_empty() {
+            let message = "cannot export a snapshot from a subtransaction";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let keeps_snapshot = self.block == Block::Open && self.settings.view().isolation() != Isolation::ReadCommitted;
+        let past = match self.past.clone() {
+            Some(past) => past,
+            None if keeps_snapshot && self.has_run_query() => {
+                let hint = "Make SELECT pg_export_snapshot() the first query of the transaction.";
+                return Err(Error::unsupported("exporting the snapshot of a transaction that has run a query", hint));
+            }
+            None => self.hold_epoch(None).await?,
+        };
+        if keeps_snapshot && self.past.is_none() {
+            self.read_past(past.clone(), self.block_began.unwrap_or_else(|| self.now()))?;
+        }
+        let identifier = format!("{:08X}-{:08X}-1", self.database_tag(), past.epoch());
+        *locked(&self.remembered.exported_snapshot) = Some(identifier);
+        self.exported.push(past);
+        Ok(())
+    }
+
+    /// SET TRANSACTION SNAPSHOT.
+    pub(super) async fn import_snapshot(&mut self, identifier: &str) -> Result<Execution, Error> {
+        let refuse = |code, message: &str| Err(Error::new(code, message.to_owned()));
+        let invalid = || format!("invalid snapshot identifier: \"{identifier}\"");
+        if self.block == Block::None {
+            return refuse(SqlState::NO_ACTIVE_SQL_TRANSACTION, "SET TRANSACTION SNAPSHOT needs a transaction block");
+        }
+        if self.has_run_query() || self.past.is_some() || !self.savepoints.is_empty() {
+            return refuse(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "SET TRANSACTION SNAPSHOT must be called before any query",
+            );
+        }
+        if self.settings.view().isolation() == Isolation::ReadCommitted {
+            let message = "a snapshot-importing transaction must have isolation level SERIALIZABLE or REPEATABLE READ";
+            return refuse(SqlState::FEATURE_NOT_SUPPORTED, message);
+        }
+        let Some((tag, epoch)) = parse_identifier(identifier) else {
+            return refuse(SqlState::INVALID_PARAMETER_VALUE, &invalid());
+        };
+        if tag != self.database_tag() {
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, invalid())
+                .with_hint("A snapshot can be imported only in the database that exported it."));
+        }
+        let past = self.hold_epoch(Some(epoch)).await?;
+        self.read_past(past, self.block_began.unwrap_or_else(|| self.now()))?;
+        Ok(Execution::Done(CommandTag::plain("SET")))
+    }
+
+    /// At the end of a transaction.
+    pub(super) fn forget_snapshots(&mut self) {
+        if !self.exported.is_empty() {
+            self.exported.clear();
+            *locked(&self.remembered.exported_snapshot) = None;
+        }
+    }
+}
