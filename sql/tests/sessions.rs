@@ -118,6 +118,23 @@ fn an_update_waits_for_the_lock_and_sees_the_newest_value() {
 }
 
 #[test]
+fn a_retried_statement_fetches_the_same_row_from_a_lazy_cursor() {
+    let database = MemoryDatabase::new();
+    let (mut a, mut b) = (session(&database), session(&database));
+    let routines = "create function same(n int) returns int language plpgsql as 'begin return n; end';
+        create function start(c refcursor) returns void language plpgsql as
+            'begin open c for select same(i) from generate_series(1, 3) i; end';
+        create function step(c refcursor) returns int language plpgsql as
+            'declare n int; begin fetch c into n; perform pg_advisory_xact_lock(1); return n; end'";
+    block_on(run(&mut a, routines)).expect("set up");
+    block_on(run(&mut a, "select pg_advisory_lock(1)")).expect("locks");
+    block_on(run(&mut b, "begin isolation level read committed; select start('c')")).expect("opens");
+    let (first, _) = block_on(join(run(&mut b, "select step('c')"), run(&mut a, "select pg_advisory_unlock(1)")));
+    assert_eq!(first, Ok(vec![vec![Value::Int32(1)]]));
+    assert_eq!(block_on(run(&mut b, "select step('c')")), Ok(vec![vec![Value::Int32(2)]]));
+}
+
+#[test]
 fn the_younger_of_two_that_wait_for_each_other_gives_way() {
     let database = MemoryDatabase::new();
     let (mut a, mut b) = (session(&database), session(&database));

@@ -68,9 +68,8 @@ struct Cursor {
     columns: Arc<[Column]>,
     /// The keys of their stored rows follow the columns.
     rows: Arc<Vec<Row>>,
-    /// The query, if it has more rows. It is taken out of its cell to run and gets a new one afterwards, so the cell is
-    /// empty after an error, and in a checkpoint that the query has moved on from.
-    rest: Option<Arc<Mutex<Option<Box<Suspended>>>>>,
+    /// Set if its rows are computed on demand. Checkpoints share it, since a query cannot be rewound.
+    lazy: Option<Arc<Mutex<LazyRows>>>,
     /// The current row, counted from 1. Zero is before the first, and one more than their number is after the last.
     position: usize,
     /// The position at which another row got the key of the current one.
@@ -78,6 +77,20 @@ struct Cursor {
     may_scroll: bool,
     /// The number of savepoints made before it was opened.
     savepoints: u64,
+}
+
+/// The query of a cursor that computes its rows on demand.
+#[derive(Default)]
+struct LazyRows {
+    /// `None` at the end, while it runs, and after an error.
+    query: Option<Box<Suspended>>,
+    is_complete: bool,
+    /// All rows so far, including those of attempts that were retried.
+    rows: Vec<Row>,
+    /// The value of `State::writes` when the query last resumed.
+    writes_before: u64,
+    /// The number of rows after the last batch whose functions wrote. A retry undoes such writes.
+    written_until: usize,
 }
 
 impl Cursor {
@@ -228,7 +241,7 @@ impl RoutineState {
     /// The names of the cursors whose queries can still run.
     pub(crate) fn suspended_cursors(&self) -> Vec<String> {
         let Some(state) = self.state_if_used() else { return Vec::new() };
-        let can_run = |cursor: &Cursor| cursor.rest.as_ref().is_some_and(|rest| locked(rest).is_some());
+        let can_run = |cursor: &Cursor| cursor.lazy.as_ref().is_some_and(|lazy| locked(lazy).query.is_some());
         state.cursors.open.iter().filter(|(_, cursor)| can_run(cursor)).map(|(name, _)| name.clone()).collect()
     }
 
@@ -239,13 +252,23 @@ impl RoutineState {
         name: &str,
         movement: CursorMove,
     ) -> Result<Option<(Box<Suspended>, usize)>, Error> {
-        let cursors = &mut self.state().cursors;
-        let cursor = cursors.find(name)?;
-        let (Some(rest), missing @ 1..) = (&cursor.rest, cursor.rows_missing(movement)) else { return Ok(None) };
-        let query = locked(rest).take().ok_or_else(|| {
+        let state = &mut *self.state();
+        let cursor = state.cursors.find(name)?;
+        let Some(lazy) = cursor.lazy.clone() else { return Ok(None) };
+        let mut lazy = locked(&lazy);
+        let cannot_run = |why: &str| {
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
-                .with_hint("The cursor's query failed earlier, or is running. Close the cursor and open it again.")
-        })?;
+                .with_hint(format!("{why} Close the cursor and open it again."))
+        };
+        if lazy.written_until > cursor.rows.len() {
+            return Err(cannot_run("The statement was retried, which undid the writes of the cursor's functions."));
+        }
+        if let Some(computed @ [_, ..]) = lazy.rows.get(cursor.rows.len()..) {
+            Arc::make_mut(&mut cursor.rows).extend_from_slice(computed);
+        }
+        let (false, missing @ 1..) = (lazy.is_complete, cursor.rows_missing(movement)) else { return Ok(None) };
+        lazy.writes_before = state.writes;
+        let query = lazy.query.take().ok_or_else(|| cannot_run("The cursor's query failed earlier, or is running."))?;
         Ok(Some((query, missing)))
     }
 
@@ -256,10 +279,16 @@ impl RoutineState {
         query: Box<Suspended>,
         rows: Option<Vec<Row>>,
     ) -> Result<(), Error> {
-        let cursors = &mut self.state().cursors;
-        let cursor = cursors.find(name)?;
-        cursor.rest = rows.is_some().then(|| Arc::new(Mutex::new(Some(query))));
+        let state = &mut *self.state();
+        let cursor = state.cursors.find(name)?;
+        let lazy = cursor.lazy.clone().ok_or_else(|| Error::internal("a cursor was replaced while its query ran"))?;
+        let mut lazy = locked(&lazy);
+        (lazy.is_complete, lazy.query) = (rows.is_none(), rows.is_some().then_some(query));
+        lazy.rows.extend(rows.iter().flatten().cloned());
         Arc::make_mut(&mut cursor.rows).extend(rows.into_iter().flatten());
+        if state.writes != lazy.writes_before {
+            lazy.written_until = lazy.rows.len();
+        }
         Ok(quorate_budget::check()?)
     }
 
@@ -298,7 +327,8 @@ impl Invocation<'_> {
         statement.use_for_cursor();
         let columns = self.columns_to_open(statement, scope).await?;
         let (rows, rest) = self.start_cursor(statement, scope).await?;
-        let (rows, rest) = (Arc::new(rows), rest.map(|query| Arc::new(Mutex::new(Some(query)))));
+        let lazy = rest.map(|query| Arc::new(Mutex::new(LazyRows { query: Some(query), ..LazyRows::default() })));
+        let rows = Arc::new(rows);
         let (savepoints, cursors) = (self.routines().savepoints_made(), &mut self.routines().state().cursors);
         if cursors.open.len() >= CURSORS_MAX {
             let message = format!("routines may have at most {CURSORS_MAX} open cursors");
@@ -315,7 +345,7 @@ impl Invocation<'_> {
         let cursor = Cursor {
             columns,
             rows,
-            rest,
+            lazy,
             position: 0,
             replaced_at: None,
             may_scroll: scroll != Some(false),
@@ -367,7 +397,7 @@ mod tests {
         Cursor {
             columns: Arc::from([]),
             rows: Arc::new(vec![Row::new(); 3]),
-            rest: None,
+            lazy: None,
             position: 0,
             replaced_at: None,
             may_scroll,

@@ -158,7 +158,9 @@ impl RoutineState {
 
     /// Before a statement inside a routine writes: marks the points of those that could see it.
     pub(super) fn before_write(&self, plan: &Plan, catalog: &Catalog, transaction: &mut dyn Transaction) {
-        let (written, points) = (written_tables(plan, catalog), &mut self.state().points);
+        let (written, state) = (written_tables(plan, catalog), &mut *self.state());
+        state.writes += 1;
+        let points = &mut state.points;
         points.sweep(transaction);
         for point in &points.0 {
             let mut watch = locked(&point.watch);

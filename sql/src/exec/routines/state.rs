@@ -95,6 +95,8 @@ pub(crate) struct RoutineState {
 pub(super) struct State {
     pub points: ReadPoints,
     pub cursors: Cursors,
+    /// The number of writing statements that routines have begun.
+    pub writes: u64,
     /// Not yet sent to the client.
     pub notices: Vec<NoticeMessage>,
 }

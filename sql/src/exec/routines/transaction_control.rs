@@ -85,7 +85,8 @@ impl Invocation<'_> {
 
     /// COMMIT or ROLLBACK. The next transaction has the same characteristics.
     pub(crate) async fn end_transaction(&mut self, commits: bool) -> Result<(), Error> {
-        for name in self.routines().suspended_cursors() {
+        let may_end = self.context.nesting.chain.is_some() && !self.context.nesting.in_subtransaction;
+        for name in self.routines().suspended_cursors().into_iter().filter(|_| may_end) {
             self.compute_cursor_rows(&name, super::CursorMove::Forward(u64::MAX)).await?;
         }
         let chain = self.chain_to_end(commits)?;
