@@ -19,7 +19,7 @@ pub struct Source {
     is_cut: bool,
     /// The same for statements that differ only in constants, comments, blanks and the case of key words; within one process.
     pub fingerprint: u64,
-    /// It names `pg_export_snapshot`, for which the session has to act before the statement reads anything.
+    /// The statement calls `pg_export_snapshot`, for which the session has to act before anything is read.
     pub exports_snapshot: bool,
     /// The memory of its syntax tree.
     pub(super) kept: Kept,
@@ -50,7 +50,10 @@ impl Source {
         let (shown, fingerprint) = (&text[..text.floor_char_boundary(SHOWN_BYTES_MAX)], hasher.finish());
         let mut source =
             Source { text: shown.into(), is_cut: shown.len() < text.len(), fingerprint, ..Source::default() };
-        source.exports_snapshot = tokens.iter().any(|token| super::is_word(token, "PG_EXPORT_SNAPSHOT"));
+        let is_export = |name: &str| name.eq_ignore_ascii_case("pg_export_snapshot");
+        source.exports_snapshot = tokens
+            .windows(2)
+            .any(|pair| matches!((&pair[0].token, &pair[1].token), (Token::Word(name), Token::LParen) if is_export(&name.value)));
         if tokens.iter().any(|token| super::is_word(token, "PASSWORD"))
             && !matches!(super::first_word(tokens), Keyword::SELECT | Keyword::INSERT | Keyword::UPDATE)
         {
