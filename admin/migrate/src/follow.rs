@@ -38,6 +38,25 @@ struct Migration<'a> {
 
 /// Runs `--follow`, `--cutover`, both in this order, or `--abort`. Returns the exit code.
 pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
+    let outcome = run_command(args, from, staging).await;
+    match publisher::remaining_slots(from).await {
+        Ok(slots) => slots.iter().for_each(|slot| warn_of_slot(slot)),
+        Err(_) => {
+            say("The source could not be asked for replication slots. One of this migration may still retain WAL.")
+        }
+    }
+    outcome
+}
+
+fn warn_of_slot(slot: &str) {
+    say(&format!(
+        "The replication slot {slot} retains WAL on the source, whose disk fills unless another run follows it. Go on \
+         with --follow or --cutover, or give up with --abort. Without the grid, run in the source: \
+         SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION {slot}"
+    ));
+}
+
+async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
     let (database, name) = (staging.following_name(), staging.target().database.clone());
     let databases = staging.databases().await?;
     if !databases.contains(&database) {
@@ -55,7 +74,14 @@ pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Re
     }
     let mut target = staging.connect_to_write(&database).await?;
     let state = State::load(&mut target).await?;
-    let mut guard = Publisher::connect(from, state.slot.clone()).await?;
+    let mut guard = match Publisher::connect(from, state.slot.clone()).await {
+        Ok(guard) => guard,
+        // A closed database refuses its owner too. Only its administrator can tell that no cutover is running.
+        Err(error) => {
+            let reopening = state::reopening(&mut target).await?;
+            return Err(if reopening.is_empty() { error } else { cutover::still_closed(&error, &reopening) });
+        }
+    };
     state.require_source(&mut guard).await?;
     guard.lock().await?;
     // A running follower stops at its next commit, and cannot reconnect.
@@ -67,27 +93,20 @@ pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Re
     }
     let migration = Migration { args, from, staging, database };
     let applier = Applier::new(&migration, &state, run);
-    let outcome = if args.cutover {
-        cutover::run(&migration, &state, applier, guard).await
+    if args.cutover {
+        cutover::run(&migration, &state, applier, guard).await?;
     } else {
         guard.close().await;
-        follow(applier).await
-    };
-    if outcome.is_err() {
-        say(&format!(
-            "The replication slot {} still retains WAL on the source, whose disk fills while nothing follows it. \
-             Go on with --follow or --cutover, or remove the slot with --abort.",
-            state.slot
-        ));
+        follow(applier).await?;
     }
-    outcome.map(|()| 0)
+    Ok(0)
 }
 
 async fn follow(mut applier: Applier<'_>) -> Result<(), Error> {
     say("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
     match interruptible(applier.run(Stop::Never)).await {
         Err(Error::TakenOver) => {
-            say("Another run has taken over.");
+            say("Another run has taken over, or the copy was renamed or dropped.");
             Ok(())
         }
         outcome => outcome,
@@ -107,8 +126,6 @@ async fn copy(args: &Args, from: &Target, staging: &mut Staging) -> Result<bool,
         && guard.remove().await.is_ok()
     {
         say("The replication slot and the publication are removed from the source.");
-    } else if copied.is_err() {
-        say(&format!("The replication slot {slot} may still retain WAL on the source. Remove it with --abort."));
     }
     guard.close().await;
     copied.map(|()| true)
@@ -156,11 +173,6 @@ async fn abort(mut publisher: Publisher, staging: &Staging) -> Result<u8, Error>
         .administer(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", identifier(&staging.following_name())))
         .await?;
     staging.drop_leftovers().await?;
-    for other in publisher.other_slots().await? {
-        say(&format!(
-            "The slot {other} belongs to a migration with another target URL, and still retains WAL on the source."
-        ));
-    }
     publisher.close().await;
     say("The migration is aborted.");
     Ok(0)

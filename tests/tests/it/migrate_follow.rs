@@ -17,6 +17,8 @@ const SCHEMA: &str = r#"
         twice int GENERATED ALWAYS AS (balance * 2) STORED);
     ALTER TABLE account ALTER note SET STORAGE EXTERNAL;
     CREATE TABLE "odd name" (account int REFERENCES account ON DELETE CASCADE, "k'ey" text, PRIMARY KEY (account, "k'ey"));
+    CREATE TABLE queue (id int PRIMARY KEY, place int UNIQUE DEFERRABLE, pad text);
+    INSERT INTO queue SELECT i, i, repeat('x', 1500) FROM generate_series(1, 1500) i;
     CREATE TABLE log (doc json, n numeric);
     CREATE TABLE event (id serial, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day);
     CREATE TABLE early PARTITION OF event FOR VALUES FROM (0) TO (5);
@@ -28,7 +30,9 @@ const SCHEMA: &str = r#"
     CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM account"#;
 
 /// Unchanged large values, changed keys, swapped unique values, cascades, moves between partitions and equal rows.
-const CHANGES: [&str; 6] = [
+const CHANGES: [&str; 7] = [
+    // Larger than a batch.
+    "UPDATE queue SET place = place + 1",
     r#"INSERT INTO "odd name" SELECT i, E'a\t\\''\n' || i FROM generate_series(1, 5) i"#,
     r#"UPDATE "odd name" SET "k'ey" = 'b' WHERE account < 3; DELETE FROM account WHERE id = 4"#,
     "UPDATE account SET rank = -1 WHERE id = 1; UPDATE account SET rank = 1, note = 'short' WHERE id = 2; \
@@ -97,7 +101,7 @@ async fn no_commit_is_lost_through_a_kill_and_a_cutover_under_load() {
     assert!(tokio::time::timeout(SETTLE, second.wait()).await.unwrap().unwrap().success());
 
     let (mut old, mut new) = (source.gateways().only(0), session(&grid, "moved"));
-    for table in ["account", "\"odd name\"", "log", "event"] {
+    for table in ["account", "\"odd name\"", "queue", "log", "event"] {
         let query = format!("SELECT t::text FROM {table} t ORDER BY 1");
         assert_eq!(new.rows(&query).await.unwrap(), old.rows(&query).await.unwrap(), "{table}");
     }
@@ -131,12 +135,15 @@ async fn a_difference_stops_the_migration_and_leaves_the_source_open() {
 
     demo.batch("CREATE INDEX t_n ON t (n)").await.unwrap();
     run("--cutover", 1, "INDEX public.t_n was created").await;
-    demo.batch("DROP INDEX t_n").await.unwrap();
+    demo.batch("DROP INDEX t_n; SELECT lo_create(1)").await.unwrap();
+    run("--cutover", 1, "the source now has large objects").await;
+    demo.batch("SELECT lo_unlink(1)").await.unwrap();
     // This session keeps the copy from being renamed, so the cutover fails after it has closed the source.
     run("--cutover", 1, "The source is open again").await;
     let mut demo = source.gateways().only(0);
     demo.batch("ALTER TABLE t ADD more int; UPDATE t SET more = 1").await.unwrap();
     run("--follow", 1, "the table public.t was altered").await;
+    run("--follow", 1, "retains WAL on the source").await;
     let skip = "SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots";
     eventually("the slot is free", SETTLE, async || Ok(source.gateways().only(0).batch(skip).await?)).await;
     run("--follow", 1, "no longer has the changes that the copy lacks").await;

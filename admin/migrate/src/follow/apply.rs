@@ -232,7 +232,8 @@ impl Stream {
 
     async fn begin(&mut self) -> Result<(), Error> {
         if self.began.is_none() {
-            self.target.query("BEGIN").await?;
+            // A batch may end in the middle of a source statement.
+            self.target.query("BEGIN; SET CONSTRAINTS ALL DEFERRED").await?;
             self.began = Some(Instant::now());
         }
         Ok(())
@@ -252,7 +253,8 @@ impl Stream {
         let tables = oids.iter().map(name).collect::<Result<Vec<_>, _>>()?;
         match self.target.query(&format!("SAVEPOINT truncating; TRUNCATE {}", tables.join(", "))).await {
             // The stream names only partitions, so a partitioned table with a foreign key is missing from the list.
-            Err(error) if error.code() == Some("0A000") => {
+            // Deferred checks of the table are an obstacle too.
+            Err(error) if matches!(error.code(), Some("0A000" | "55006")) => {
                 let deletes = String::from_iter(tables.iter().map(|table| format!("DELETE FROM {table}; ")));
                 self.target.query(&format!("ROLLBACK TO truncating; {deletes}")).await?
             }
@@ -269,7 +271,8 @@ impl Stream {
         self.begin().await?;
         // This comes first, so that a run which was taken over does not blame the copy for the other run's changes.
         if !state::advance(&mut self.target, run, self.committed, self.received).await? {
-            return Err(lost("the recorded position has changed"));
+            let failure = Failure::Lost("another run has changed the recorded position".to_owned());
+            return Err(Error::Connection { side: crate::staging::SIDE, failure });
         }
         self.flush().await?;
         self.target.query("COMMIT").await?;

@@ -43,9 +43,11 @@ pub(super) async fn run(
     let mut target = staging.connect_to_write(database).await?;
     let reopening = publisher.reopening().await?;
     let sequences = interruptible(prepare(migration, state, &mut applier, &mut publisher, &mut target)).await?;
+    // This also shows that the session is alive, and so still has the lock.
+    guard.require_endable_sessions().await?;
     say(&format!(
-        "Closing the source database and ending its sessions. If this command is killed before it ends, run it again, \
-         or reopen the source from another database with: {reopening}"
+        "Closing the source database and ending its sessions. If this command is killed before it ends, you can reopen \
+         the source from another database with: {reopening}"
     ));
     state::set_reopening(&mut target, &reopening).await?;
     let began = Instant::now();
@@ -65,11 +67,14 @@ pub(super) async fn run(
     }
     publisher.close().await;
     let renamed = match applied {
-        Ok(()) => rename(migration, &reopening).await?,
+        Ok(()) => rename(migration, began + PAUSE_MAX, &reopening).await?,
         Err(error) => Err(error),
     };
     if let Err(error) = renamed {
-        guard.session.query(&reopening).await.map_err(|_| still_closed(&error, &reopening))?;
+        if guard.session.query(&reopening).await.is_err() {
+            let reopened = async { publisher::open_any(from).await?.query(&reopening).await };
+            reopened.await.map_err(|_| still_closed(&error, &reopening))?;
+        }
         say("The cutover has failed. The source is open again, and still has all data.");
         // If the record stays, the next run reopens the source once more, which does no harm.
         if let Ok(mut target) = staging.connect_to_write(database).await {
@@ -81,7 +86,7 @@ pub(super) async fn run(
     finish(guard, staging).await
 }
 
-fn still_closed(error: &Error, reopening: &str) -> Error {
+pub(super) fn still_closed(error: &Error, reopening: &str) -> Error {
     Error::Invalid(format!(
         "{error}. The source may still be closed; reopen it from another database with: {reopening}"
     ))
@@ -154,21 +159,27 @@ async fn copy_sequences(
 }
 
 /// The inner error means that the copy certainly keeps its name, and the outer one that the outcome is unknown.
-async fn rename(migration: &Migration<'_>, reopening: &str) -> Result<Result<(), Error>, Error> {
+async fn rename(migration: &Migration<'_>, deadline: Instant, reopening: &str) -> Result<Result<(), Error>, Error> {
     let (name, mut backoff) = (&migration.staging.target().database, Backoff::default());
     let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&migration.database), identifier(name));
-    while let Err(error) = migration.staging.administer(&rename).await {
+    let unknown = |cause: &dyn std::fmt::Display| {
+        Error::Invalid(format!(
+            "{cause}. The source is closed, and the copy may have been renamed. Run --cutover again. If the grid has \
+             no database {name:?} and never will, reopen the source from another database with: {reopening}"
+        ))
+    };
+    loop {
+        let attempt = async { Ok(tokio::time::timeout(PAUSE_MAX, migration.staging.administer(&rename)).await) };
+        let answer = interruptible(attempt).await.map_err(|interrupt| unknown(&interrupt))?;
+        let Err(error) = answer.map_err(|_| unknown(&"the grid does not answer"))? else { return Ok(Ok(())) };
         if matches!(error, Error::Connection { .. }) || error.code() == Some(OUTCOME_UNKNOWN) {
-            return Err(Error::Invalid(format!(
-                "{error}. The source is closed, and the copy may have been renamed. Run --cutover again. If the grid \
-                 has no database {name:?} and never will, reopen the source from another database with: {reopening}"
-            )));
-        }
-        if let Err(error) = backoff.pause(error).await {
+            return Err(unknown(&error));
+        } else if Instant::now() >= deadline {
+            return Ok(Err(error));
+        } else if let Err(error) = backoff.pause(error).await {
             return Ok(Err(error));
         }
     }
-    Ok(Ok(()))
 }
 
 /// Removes what the migration has left on both servers, after the copy has got its name.
@@ -191,7 +202,9 @@ pub(super) async fn finish_if_renamed(from: &Target, staging: &Staging) -> Resul
     target.close().await;
     let Some(state) = state else { return Ok(false) };
     say("An earlier run has already cut over.");
-    let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
+    // The closed source refuses all but superusers. The caller then prints how to drop the slot.
+    let connected = Publisher::connect(from, state.slot.clone()).await;
+    let mut publisher = connected.map_err(|error| error.about("to clean up, connect to the source as a superuser"))?;
     state.require_source(&mut publisher).await?;
     finish(publisher, staging).await.map(|()| true)
 }

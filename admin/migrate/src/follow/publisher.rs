@@ -56,15 +56,21 @@ pub(crate) async fn check(plan: &Plan, source: &mut Source, findings: &mut Findi
         refuse("to a cutover", "only the owner can close the database", "connect as its owner, or as a superuser");
     }
     let tables = format!(
-        "SELECT c.oid, name, relpersistence = 'u', relreplident = 'f' OR EXISTS (SELECT FROM pg_index
+        "SELECT c.oid, name, relpersistence = 'u', is_full_usable, relreplident = 'f' AND is_full_usable
+            OR EXISTS (SELECT FROM pg_index
                 WHERE indrelid = c.oid AND indimmediate AND indisvalid
                 AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
                 AND NOT EXISTS (SELECT FROM pg_attribute
                     WHERE attrelid = c.oid AND attnum = ANY (indkey) AND attgenerated <> '')),
             pg_has_role(relowner, 'USAGE')
-        FROM {RELATIONS} JOIN pg_class r ON r.oid = c.oid WHERE c.relkind = 'r' ORDER BY 2"
+        FROM {RELATIONS} JOIN pg_class r ON r.oid = c.oid,
+            LATERAL (SELECT {} OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''))
+                AS identity (is_full_usable)
+        WHERE c.relkind = 'r' ORDER BY 2",
+        // From version 18 on, an identity must not contain a generated column that is not published.
+        source.major_version < 18
     );
-    for [oid, name, is_unlogged, has_identity, is_owned] in source.session.rows(&tables).await? {
+    for [oid, name, is_unlogged, is_full_usable, has_identity, is_owned] in source.session.rows(&tables).await? {
         if !plan.creates(&oid) {
             continue;
         }
@@ -74,7 +80,11 @@ pub(crate) async fn check(plan: &Plan, source: &mut Source, findings: &mut Findi
         } else if has_identity != "t" {
             let reason =
                 "it has no usable replica identity, so its updates and deletes would fail once it is published";
-            refuse(&name, reason, &format!("add a primary key, or run ALTER TABLE {name} REPLICA IDENTITY FULL"));
+            let remedy = match is_full_usable.as_str() {
+                "t" => format!("add a primary key, or run ALTER TABLE {name} REPLICA IDENTITY FULL"),
+                _ => "give it a primary key without generated columns, and REPLICA IDENTITY DEFAULT".to_owned(),
+            };
+            refuse(&name, reason, &remedy);
         } else if is_owned != "t" {
             refuse(&name, "only its owner can publish it", "connect as its owner, or as a superuser");
         }
@@ -86,6 +96,31 @@ pub(crate) async fn check(plan: &Plan, source: &mut Source, findings: &mut Findi
         }
     }
     Ok(())
+}
+
+/// A session in the source's database, or in the maintenance database if that is closed.
+pub(super) async fn open_any(from: &Target) -> Result<Session, Error> {
+    let mut maintenance = from.clone();
+    "postgres".clone_into(&mut maintenance.database);
+    let mut session = match Session::open(from, SIDE).await {
+        Err(Error::Connection { .. }) => Session::open(&maintenance, SIDE).await?,
+        opened => opened?,
+    };
+    session.query("SET default_transaction_read_only = off").await?;
+    Ok(session)
+}
+
+/// The slots of all migrations from this database.
+pub(super) async fn remaining_slots(from: &Target) -> Result<Vec<String>, Error> {
+    let query = format!(
+        "SELECT slot_name FROM pg_catalog.pg_replication_slots
+        WHERE database = {} AND NOT temporary AND slot_name::text ~ '^{OWN_OBJECT_PREFIX}'",
+        literal(&from.database)
+    );
+    let mut session = open_any(from).await?;
+    let slots = session.query(&query).await?.concat();
+    session.close().await;
+    Ok(slots)
 }
 
 /// A session that can also stream changes.
@@ -203,15 +238,6 @@ impl Publisher {
         self.session.query(&format!("DROP PUBLICATION IF EXISTS {}", identifier(&self.slot))).await.map(drop)
     }
 
-    /// The slots of other migrations from this database.
-    pub(super) async fn other_slots(&mut self) -> Result<Vec<String>, Error> {
-        let query = format!(
-            "SELECT slot_name FROM pg_replication_slots
-            WHERE database = current_database() AND NOT temporary AND starts_with(slot_name, '{OWN_OBJECT_PREFIX}')"
-        );
-        Ok(self.session.query(&query).await?.concat())
-    }
-
     /// Fails unless the slot still has all changes from `position` on. The server would skip a gap without a word.
     pub(super) async fn require_changes_from(&mut self, position: Lsn) -> Result<(), Error> {
         let query = format!(
@@ -253,6 +279,21 @@ impl Publisher {
                 'RESET default_transaction_read_only'))
             FROM pg_database d WHERE datname = current_database()";
         self.session.value_with_retries(query).await
+    }
+
+    /// Fails if a session is connected that this role could not end.
+    pub(super) async fn require_endable_sessions(&mut self) -> Result<(), Error> {
+        let query = "SELECT string_agg(pid::text, ', ') FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
+            WHERE datname = current_database() AND current_setting('is_superuser') = 'off'
+                AND (rolsuper OR NOT (pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')))";
+        let [sessions] = self.session.row(query).await?;
+        if sessions.is_empty() {
+            return Ok(());
+        }
+        Err(Error::Invalid(format!(
+            "your role may not end the source's sessions with the process ids {sessions}; end them, or connect as a \
+             superuser"
+        )))
     }
 
     /// Closes the database to all but superusers, makes their sessions read-only, and ends those of other programs.

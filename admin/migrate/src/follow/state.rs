@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::pgoutput::{Lsn, Relation};
 use super::publisher::Publisher;
 use crate::dump::Entry;
-use crate::plan::{Phase, Plan};
+use crate::plan::{LARGE_OBJECTS, Phase, Plan};
 use crate::retry::Backoff;
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Source};
@@ -69,6 +69,7 @@ impl State {
         state.add("source", "slot", publisher.slot.clone());
         state.add("source", "identity", publisher.identity().await?);
         let options = [
+            ("no_large_objects", plan.skipped.iter().any(|label| label == LARGE_OBJECTS)),
             ("no_owner", args.no_owner),
             ("no_privileges", args.no_privileges),
             ("accept_recomputed", args.accept_recomputed),
@@ -200,8 +201,16 @@ impl State {
         }
     }
 
-    /// A quick part of [`State::require_same_schema`], which also notices a table that was replaced by an equal one.
+    /// A quick part of [`State::require_same_schema`], which also notices large objects and replaced tables.
     pub(super) async fn require_same_tables(&self, source: &mut Session) -> Result<(), Error> {
+        if self.get("option", "no_large_objects").is_none()
+            && source.row("SELECT EXISTS (SELECT FROM pg_largeobject_metadata)").await? == ["t"]
+        {
+            return Err(Error::Invalid(format!(
+                "the source now has large objects, which are not copied; move them to bytea columns, or start over \
+                 with --skip '{LARGE_OBJECTS}'"
+            )));
+        }
         let found = read_definitions(source).await?.into_iter().map(Into::into).collect();
         match first_difference(&self.all("definition"), &found) {
             Some((_, definition)) => {
