@@ -5,8 +5,8 @@
 //! 3. `load` fills a `staging` database, which gets the requested name last. `rows` copies and verifies each table.
 //! 4. With `--follow`, `follow` then applies the source's later changes until a cutover.
 //!
-//! Invariants: only `follow` changes the source. A database with the requested name is complete. No password appears in a
-//! message or on a command line.
+//! Invariants: only `follow` changes the source. A database with the requested name is complete. No password appears
+//! in a message or on a command line.
 
 mod check;
 mod dump;

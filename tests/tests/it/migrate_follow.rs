@@ -16,7 +16,8 @@ const SCHEMA: &str = r#"
     CREATE TABLE account (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, balance int, rank int UNIQUE, note text,
         twice int GENERATED ALWAYS AS (balance * 2) STORED);
     ALTER TABLE account ALTER note SET STORAGE EXTERNAL;
-    CREATE TABLE "odd name" (account int REFERENCES account ON DELETE CASCADE, "k'ey" text, PRIMARY KEY (account, "k'ey"));
+    CREATE TABLE "odd name" (account int REFERENCES account ON DELETE CASCADE, "k'ey" text,
+        PRIMARY KEY (account, "k'ey"));
     CREATE TABLE queue (id int PRIMARY KEY, place int UNIQUE DEFERRABLE, pad text);
     INSERT INTO queue SELECT i, i, repeat('x', 1500) FROM generate_series(1, 1500) i;
     CREATE TABLE log (doc json, n numeric);

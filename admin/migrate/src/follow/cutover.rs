@@ -1,4 +1,4 @@
-//! `--cutover`: verifies the copy while the source is in use, and then pauses the source's writers for the last changes.
+//! `--cutover`: verifies the copy while the source is in use, and then pauses its writers for the last changes.
 //!
 //! ```text
 //! source:  in use ................................................ | closed ..............................

@@ -52,7 +52,7 @@ pub(super) enum Cell {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Column {
     pub(super) name: String,
-    /// It belongs to the replica identity.
+    /// The column belongs to the replica identity.
     pub(super) is_identity: bool,
     pub(super) type_oid: u32,
     pub(super) modifier: i32,

@@ -275,7 +275,8 @@ impl Publisher {
     pub(super) async fn reopening(&mut self) -> Result<String, Error> {
         let query = "SELECT format('ALTER DATABASE %1$I CONNECTION LIMIT %2$s; ALTER DATABASE %1$I %3$s', datname,
                 datconnlimit, coalesce('SET ' || (SELECT setting FROM pg_db_role_setting, unnest(setconfig) AS setting
-                    WHERE setdatabase = d.oid AND setrole = 0 AND starts_with(setting, 'default_transaction_read_only=')),
+                    WHERE setdatabase = d.oid AND setrole = 0
+                        AND starts_with(setting, 'default_transaction_read_only=')),
                 'RESET default_transaction_read_only'))
             FROM pg_database d WHERE datname = current_database()";
         self.session.value_with_retries(query).await

@@ -50,10 +50,10 @@ impl Source {
         let (shown, fingerprint) = (&text[..text.floor_char_boundary(SHOWN_BYTES_MAX)], hasher.finish());
         let mut source =
             Source { text: shown.into(), is_cut: shown.len() < text.len(), fingerprint, ..Source::default() };
-        let is_export = |name: &str| name.eq_ignore_ascii_case("pg_export_snapshot");
-        source.exports_snapshot = tokens
-            .windows(2)
-            .any(|pair| matches!((&pair[0].token, &pair[1].token), (Token::Word(name), Token::LParen) if is_export(&name.value)));
+        source.exports_snapshot = tokens.windows(2).any(|pair| match (&pair[0].token, &pair[1].token) {
+            (Token::Word(name), Token::LParen) => name.value.eq_ignore_ascii_case("pg_export_snapshot"),
+            _ => false,
+        });
         if tokens.iter().any(|token| super::is_word(token, "PASSWORD"))
             && !matches!(super::first_word(tokens), Keyword::SELECT | Keyword::INSERT | Keyword::UPDATE)
         {
