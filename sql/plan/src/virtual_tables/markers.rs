@@ -5,11 +5,12 @@
 //! against the table's columns, and never parsed as SQL.
 
 use crate::catalog::definition::column_list;
-use crate::catalog::{Distribution, Part, Role, Table};
+use crate::catalog::{Distribution, HOME_SLOT, Part, Role, SLOTS, Table};
 use crate::keywords::quote_ident;
 
 const START: &str = "[quorate: ";
 const HASH: &str = "DISTRIBUTE BY HASH (";
+const HOME: &str = "DISTRIBUTE BY HOME (";
 
 /// A property that PostgreSQL's syntax cannot express.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub enum Marker {
     Duplicate,
     /// DISTRIBUTE BY HASH or BY REFERENCE, with the positions of the hashed columns.
     Hash(Vec<usize>),
+    /// DISTRIBUTE BY HOME, with the slot.
+    Home(u16),
     /// A GLOBAL index.
     Global,
     /// The default. It follows a user's comment whose last line would otherwise be read as a marker.
@@ -28,7 +31,12 @@ impl Marker {
     /// The marker of a table or of one of its indexes; `None` for the default.
     pub fn of(table: &Table, part: Part) -> Option<Marker> {
         match (part, &table.distribution) {
-            (Part::Whole, _) if table.home.is_some() => None,
+            (Part::Whole, distribution) if table.home.is_some() => {
+                // DISTRIBUTE BY REFERENCE pins too, but its table has only followed its parent.
+                let is_chosen = table.is_pinned
+                    && !matches!(distribution, Distribution::Hash(columns) if *columns != table.declared_key());
+                table.home.filter(|slot| is_chosen || *slot != HOME_SLOT).map(Marker::Home)
+            }
             (Part::Whole, Distribution::Duplicate) => Some(Marker::Duplicate),
             (Part::Whole, Distribution::Hash(columns))
                 if (table.is_pinned && table.view.is_none()) || *columns != table.declared_key() =>
@@ -57,6 +65,7 @@ impl Marker {
     pub(super) fn append_to(&self, comment: Option<&str>, table: &Table) -> String {
         let words = match self {
             Marker::Duplicate => "DUPLICATE".to_owned(),
+            Marker::Home(slot) => format!("{HOME}{slot})"),
             Marker::Global => "GLOBAL".to_owned(),
             Marker::Default => "DEFAULT".to_owned(),
             Marker::Hash(columns) => {
@@ -82,6 +91,12 @@ fn columns(table: &Table, mut list: &str) -> Option<Vec<usize>> {
     Some(found).filter(|found| !found.is_empty())
 }
 
+/// The slot in `7)`, if it is written as a dump writes it.
+fn slot(text: &str) -> Option<u16> {
+    let digits = text.strip_suffix(')')?;
+    digits.parse().ok().filter(|slot: &u16| *slot < SLOTS && slot.to_string() == digits)
+}
+
 /// Whether a comment ends with a hash marker, followed by any number of DEFAULT markers. Its last marker is applied
 /// when the table gets its primary key.
 pub fn awaits_key(table: &Table, mut comment: &str) -> bool {
@@ -101,7 +116,10 @@ pub fn split_marker<'a>(table: &Table, comment: &'a str) -> Option<(Option<&'a s
         "DUPLICATE" => Marker::Duplicate,
         "GLOBAL" => Marker::Global,
         "DEFAULT" if text.is_some() => Marker::Default,
-        _ => Marker::Hash(columns(table, words.strip_prefix(HASH)?)?),
+        _ => match words.strip_prefix(HOME) {
+            Some(rest) => Marker::Home(slot(rest)?),
+            None => Marker::Hash(columns(table, words.strip_prefix(HASH)?)?),
+        },
     };
     Some((text, marker))
 }

@@ -8,6 +8,10 @@ use crate::parse::ddl::{CommentTarget, TypeName};
 use crate::virtual_tables::{Marker, awaits_key, split_marker};
 use quorate_levels::Feature;
 
+fn has_home_marker(table: &Table) -> bool {
+    matches!(Marker::of(table, Part::Whole), Some(Marker::Home(_)))
+}
+
 impl Editor<'_> {
     /// Sets a comment, or removes it.
     pub(super) async fn comment(&mut self, target: &CommentTarget, text: Option<&str>) -> Result<(), Error> {
@@ -66,9 +70,17 @@ impl Editor<'_> {
             _ if Marker::of(&table, part).as_ref() == Some(&marker) => {}
             (Marker::Default, Part::Whole, _) if !awaits_key => {}
             (Marker::Default, Part::Index(id), _) if table.indexes.iter().any(|index| index.id == id) => {}
-            (Marker::Duplicate, Part::Whole, _) if table.has_storage() && table.primary_key.is_none() => {
+            (Marker::Home(_), ..) if !self.allows(Feature::HomePlacement) || table.is_temporary() => return Ok(text),
+            (Marker::Duplicate | Marker::Home(_), Part::Whole, _)
+                if table.has_storage() && table.primary_key.is_none() =>
+            {
                 let mut new = Table::clone(&table);
-                self.pin(&mut new, Distribution::Duplicate);
+                if let Marker::Home(slot) = marker {
+                    self.pin(&mut new, Distribution::RowId);
+                    new.home = Some(slot);
+                } else {
+                    self.pin(&mut new, Distribution::Duplicate);
+                }
                 match &table.view {
                     None => self.rewrite(new, &[]).await?,
                     Some(view) if view.is_populated => return Ok(text),
@@ -93,7 +105,8 @@ impl Editor<'_> {
     /// the marker has stayed in the comment until now.
     pub(super) async fn apply_hash_marker(&mut self, table: &mut Table) -> Result<(), Error> {
         let Some(comment) = table.comments.get(&Part::Whole).cloned() else { return Ok(()) };
-        if table.distribution == Distribution::Duplicate || !awaits_key(table, &comment) {
+        // A table that has a marker of its own was dumped with that one last, so the comment is the user's text.
+        if table.distribution == Distribution::Duplicate || has_home_marker(table) || !awaits_key(table, &comment) {
             return Ok(());
         }
         let Some((rest, marker)) = split_marker(table, &comment) else { return Ok(()) };
