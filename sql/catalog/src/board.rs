@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cancel::CancelHandle;
 use crate::statistics::traces::{Trace, Tracer, Traces};
-use crate::statistics::{Activity, DatabaseUse, Shown, StatementUse, Statements, TableUse};
+use crate::statistics::{Activity, DatabaseUse, RequestCounts, Shown, StatementUse, Statements, TableUse};
 use crate::table_statistics::StatisticsCache;
 
 /// An advisory lock in one of its two modes.
@@ -106,6 +106,8 @@ pub enum Question {
     DatabaseUse,
     /// The sampled transactions. Needs feature level 4.
     Traces,
+    /// The sums of statements, with their requests. Needs feature level 4.
+    StatementsWithRequests,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -119,6 +121,7 @@ pub enum Answer {
     Tables(BTreeMap<u32, TableUse>),
     DatabaseUse(DatabaseUse),
     Traces(Vec<Trace>),
+    StatementsWithRequests(Vec<(Option<RequestCounts>, StatementUse)>),
 }
 
 /// What a session holds and wants.
@@ -370,6 +373,9 @@ impl Board {
                 Answer::Activity(self.members().iter().filter(|member| member.process_id > 0).map(shown).collect())
             }
             Question::Statements => Answer::Statements(self.statements.shown()),
+            Question::StatementsWithRequests => Answer::StatementsWithRequests(
+                self.statements.shown().into_iter().map(|it| (it.requests, it)).collect(),
+            ),
             Question::ResetStatements => {
                 self.statements.reset();
                 self.traces.reset();

@@ -226,6 +226,15 @@ pub struct Counters {
     longest: AtomicU64,
     processor: AtomicU64,
     spilled: AtomicU64,
+    requests: AtomicU64,
+    two_phase_commits: AtomicU64,
+}
+
+/// The work that all runs of a statement, failed ones too, have asked of the replica sets.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct RequestCounts {
+    pub requests: u64,
+    pub two_phase_commits: u64,
 }
 
 /// The same as others are told it.
@@ -242,6 +251,9 @@ pub struct StatementUse {
     /// Of all.
     pub processor: Duration,
     pub spilled: u64,
+    /// `None` below feature level 4. It is sent beside the rest, whose format older releases read.
+    #[serde(skip)]
+    pub requests: Option<RequestCounts>,
 }
 
 impl StatementUse {
@@ -253,6 +265,10 @@ impl StatementUse {
         self.failures += more.failures;
         self.processor += more.processor;
         self.spilled += more.spilled;
+        if let (Some(sum), Some(more)) = (&mut self.requests, more.requests) {
+            sum.requests += more.requests;
+            sum.two_phase_commits += more.two_phase_commits;
+        }
     }
 }
 
@@ -266,6 +282,8 @@ impl Counters {
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(0);
         add(&self.processor, nanos(usage.processor));
         add(&self.spilled, usage.spilled);
+        add(&self.requests, usage.requests.into());
+        add(&self.two_phase_commits, usage.two_phase_commits.into());
         let Some(rows) = rows else { return add(&self.failures, 1) };
         add(&self.calls, (!is_resumed).into());
         add(&self.rows, rows);
@@ -317,6 +335,10 @@ impl Statements {
             failures: sums.failures.load(Relaxed),
             processor: time(&sums.processor),
             spilled: sums.spilled.load(Relaxed),
+            requests: Some(RequestCounts {
+                requests: sums.requests.load(Relaxed),
+                two_phase_commits: sums.two_phase_commits.load(Relaxed),
+            }),
         };
         self.all().iter().map(shown).filter(|sums| sums.calls + sums.failures > 0).collect()
     }
@@ -324,8 +346,21 @@ impl Statements {
     /// In place, since sessions keep the counters of their statements.
     pub fn reset(&self) {
         for sums in self.all().values() {
-            let Counters { text: _, calls, failures, rows, time, longest, processor, spilled } = &**sums;
-            [calls, failures, rows, time, longest, processor, spilled].iter().for_each(|sum| sum.store(0, Relaxed));
+            let Counters {
+                text: _,
+                calls,
+                failures,
+                rows,
+                time,
+                longest,
+                processor,
+                spilled,
+                requests,
+                two_phase_commits,
+            } = &**sums;
+            [calls, failures, rows, time, longest, processor, spilled, requests, two_phase_commits]
+                .iter()
+                .for_each(|sum| sum.store(0, Relaxed));
         }
     }
 }

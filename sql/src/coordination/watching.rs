@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt;
+use quorate_levels::Feature;
 
 use super::Coordination;
 use crate::board::{Answer, Lock, Question};
@@ -34,8 +35,16 @@ impl Coordination {
     /// By user and text.
     pub(crate) async fn statements(&self) -> Vec<StatementUse> {
         let mut all: BTreeMap<(String, String), StatementUse> = BTreeMap::new();
-        for answer in self.answers(&Question::Statements).await {
-            let Answer::Statements(statements) = answer else { continue };
+        let has_requests = self.database.feature_level() >= Feature::StatementRequests.level();
+        let question = if has_requests { Question::StatementsWithRequests } else { Question::Statements };
+        for answer in self.answers(&question).await {
+            let statements = match answer {
+                Answer::Statements(statements) => statements,
+                Answer::StatementsWithRequests(pairs) => {
+                    pairs.into_iter().map(|(requests, sums)| StatementUse { requests, ..sums }).collect()
+                }
+                _ => continue,
+            };
             for sums in statements {
                 all.entry((sums.user.clone(), sums.text.clone())).and_modify(|known| known.add(&sums)).or_insert(sums);
             }

@@ -28,6 +28,9 @@ struct Place {
     early: AtomicU64,
     late: AtomicU64,
     spilled: AtomicU64,
+    /// Of the statement too. With these, the place still fits in one cache line.
+    requests: AtomicU32,
+    two_phase_commits: AtomicU32,
 }
 
 static ACCOUNTS: [Place; PLACES] = [const {
@@ -39,6 +42,8 @@ static ACCOUNTS: [Place; PLACES] = [const {
         early: AtomicU64::new(0),
         late: AtomicU64::new(0),
         spilled: AtomicU64::new(0),
+        requests: AtomicU32::new(0),
+        two_phase_commits: AtomicU32::new(0),
     }
 }; PLACES];
 
@@ -98,6 +103,10 @@ pub struct Usage {
     pub processor: Duration,
     /// Bytes that its statement has put on disk.
     pub spilled: u64,
+    /// Its statement's requests to replica sets.
+    pub requests: u32,
+    /// Its statement's commits that took two phases.
+    pub two_phase_commits: u32,
 }
 
 /// Open until it is dropped.
@@ -203,10 +212,11 @@ impl Charge {
         Some(counts.into_iter().map(|bytes| usize::try_from(bytes.load(Relaxed)).unwrap_or(0)).sum())
     }
 
-    /// Time and disk are counted anew.
+    /// Time, disk and requests are counted anew.
     pub fn begin_statement(self) {
         if let Some(place) = self.place() {
             [&place.early, &place.late, &place.spilled].into_iter().for_each(|count| count.store(0, Relaxed));
+            [&place.requests, &place.two_phase_commits].into_iter().for_each(|count| count.store(0, Relaxed));
             if Charge::current() == self {
                 PIECE.set(Some(Piece::begin(place)));
             }
@@ -226,6 +236,20 @@ impl Charge {
         }
     }
 
+    /// Its statement has sent so many more requests to replica sets, or shares them with other statements.
+    pub fn add_requests(self, count: usize) {
+        if let Some(place) = self.place() {
+            place.requests.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Relaxed);
+        }
+    }
+
+    /// Its statement has begun a two-phase commit.
+    pub fn add_two_phase_commit(self) {
+        if let Some(place) = self.place() {
+            place.two_phase_commits.fetch_add(1, Relaxed);
+        }
+    }
+
     /// The time for which its statement is known to have had a processor: on a busy machine, too, a short one has had none.
     pub fn proven_processor(self) -> Duration {
         Duration::from_nanos(self.place().map_or(0, |place| place.late.load(Relaxed)))
@@ -240,6 +264,8 @@ impl Charge {
             processor: running
                 + Duration::from_nanos(place.early.load(Relaxed).saturating_add(place.late.load(Relaxed))),
             spilled: place.spilled.load(Relaxed),
+            requests: place.requests.load(Relaxed),
+            two_phase_commits: place.two_phase_commits.load(Relaxed),
         }
     }
 }

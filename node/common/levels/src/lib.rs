@@ -95,6 +95,8 @@ features! {
     HomePlacement = 4,
     /// A leader passes its locks to the successor of a leadership transfer.
     LockTransfer = 4,
+    /// Gateways report the requests and two-phase commits of each statement.
+    StatementRequests = 4,
     /// A continuous grid backup is recorded, and starts a job for each new database.
     ContinuousGridBackups = 4,
     /// A renamed database keeps its backup folder between jobs. Older binaries take a folder's name for the database's.

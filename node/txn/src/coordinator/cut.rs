@@ -50,6 +50,8 @@ struct Frozen {
 impl Shared {
     /// A cut through these sets; `None` if there cannot be one now.
     pub(crate) async fn cut(&self, sets: &[SetId]) -> Result<Option<Arc<Cut>>, TxnError> {
+        // Another task freezes and thaws each set.
+        quorate_budget::Charge::current().add_requests(2 * sets.len());
         let (answer, cut) = oneshot::channel();
         self.cuts.send(Wanted { sets: sets.to_vec(), answer }).map_err(|_| TxnError::Cancelled)?;
         cut.await.map_err(|_| TxnError::Cancelled)

@@ -75,7 +75,10 @@ impl Lane {
             }
         };
         match answer {
-            Some(answer) => answer.await.unwrap_or(Err(TxnError::Cancelled)),
+            Some(answer) => {
+                quorate_budget::Charge::current().add_requests(1);
+                answer.await.unwrap_or(Err(TxnError::Cancelled))
+            }
             None => {
                 let _turn = Turn(self);
                 // Boxed, or every future above this one would hold it, and copy it.

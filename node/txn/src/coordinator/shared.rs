@@ -197,6 +197,7 @@ impl Shared {
 
     /// Must be called just before the request is sent.
     pub(super) fn request(&self, link: &SetLink, sender: Sender, clock: Timestamp, operation: Operation) -> Request {
+        quorate_budget::Charge::current().add_requests(1);
         // No earlier: all who share this message have joined it, and all reads that it validates were answered.
         let voucher = operation.asks_for_proof().then(|| self.sets.voucher(link.set)).flatten();
         Request { sender, clock, voucher, operation }

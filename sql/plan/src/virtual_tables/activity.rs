@@ -153,6 +153,8 @@ system_table! {
         "wal_records" "int8" = Value::Null;
         "wal_fpi" "int8" = Value::Null;
         "wal_bytes" "numeric" = Value::Null;
+        "requests" "int8" = sums.requests.map(|it| count(it.requests));
+        "two_phase_commits" "int8" = sums.requests.map(|it| count(it.two_phase_commits));
     }
 }
 

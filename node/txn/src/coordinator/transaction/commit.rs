@@ -110,7 +110,10 @@ impl Transaction {
             1 if self.parts.iter().all(|part| part.staged == 0) => {
                 (Box::pin(self.commit_in_one(&id)).await, &ONE_PHASE_COMMITS)
             }
-            _ => (Box::pin(self.commit_in_several(&id)).await, &TWO_PHASE_COMMITS),
+            _ => {
+                quorate_budget::Charge::current().add_two_phase_commit();
+                (Box::pin(self.commit_in_several(&id)).await, &TWO_PHASE_COMMITS)
+            }
         };
         self.committing = matches!(&ended, Ok(_) | Err(TxnError::Unknown { .. } | TxnError::Fatal(_)));
         if shared_breaks(&self.shared).unknown && matches!(ended, Err(TxnError::Unknown { .. })) {
