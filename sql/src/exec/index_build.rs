@@ -130,6 +130,12 @@ impl Build {
         self.process_id == ABANDONED
     }
 
+    /// Whether it is a move that the placement advisor has begun.
+    pub fn is_automatic(&self, catalog: &Catalog) -> bool {
+        let successor = catalog.table_by_id(self.table).and_then(|table| table.successor.as_ref());
+        successor.is_some_and(|it| it.storage_id == self.index && it.is_automatic())
+    }
+
     fn is_under_way(&self, table: &Table) -> bool {
         table.index(self.index).is_some_and(|index| index.building)
             || table.successor.as_ref().is_some_and(|new| new.storage_id == self.index)

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use quorate_levels::Feature;
 
 use super::Session;
+use super::placement::MOVE_LOCK_TIMEOUT;
 use super::savepoints::ends_transaction;
 use super::statement::interrupted;
 use crate::cancel::{Deadline, Timer, interruptible};
@@ -121,7 +122,8 @@ impl Session {
     ) -> Result<bool, Error> {
         let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
         let mut transaction = self.database.begin(&options)?;
-        transaction.set_lock_timeout(lock_timeout);
+        let is_automatic = build.is_automatic(&self.database.cached_catalog());
+        transaction.set_lock_timeout(if is_automatic { Some(MOVE_LOCK_TIMEOUT) } else { lock_timeout });
         let is_there = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
             interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupted)??
@@ -164,6 +166,10 @@ impl Session {
                  rolled it back.",
             )
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
+            // Its rollback would have to wait for the same writers, so it may as well end later.
+            Err(error) if filled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
+                Err(left_running(error))
+            }
             Err(error)
                 if has_table_locks
                     && [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED].contains(&error.code) =>

@@ -20,7 +20,9 @@ use crate::table_statistics::TableStatistics;
 
 /// A table is not moved again for this long, so that a changing workload cannot keep it moving.
 const REST: Duration = Duration::from_hours(24);
-const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '900ms'";
+/// An automatic move gives up a wait for locks after this long. It has then kept writers waiting for at most half of
+/// that at a time, and a user's DDL, which needs its DDL lock, for less than a second.
+pub(super) const MOVE_LOCK_TIMEOUT: Duration = Duration::from_millis(900);
 /// A move needs this multiple of its table's size as free disk space.
 const SPACE_FACTOR: i64 = 2;
 
@@ -149,7 +151,8 @@ impl Session {
     /// Makes one move, in a session without a process id. Returns `false` if automatic moves were paused meanwhile.
     ///
     /// # Errors
-    /// The errors of ALTER TABLE; 55000 if a user's DDL has cancelled the move.
+    /// The errors of ALTER TABLE; 55000 if a user's DDL has cancelled the move; 40003 if open writers have kept it from
+    /// ending, which [`Session::continue_build`] then tries again.
     pub fn follow_advice<'a>(
         &'a mut self,
         advice: &'a PlacementAdvice,
@@ -160,8 +163,7 @@ impl Session {
             if self.move_policy().await.is_none() {
                 return Ok(false);
             }
-            // A move that waits holds the table's DDL lock, and so would keep a user's DDL waiting too.
-            for statement in [LIMIT_LOCK_WAITS, &advice.statement] {
+            for statement in [&format!("SET lock_timeout = {}", MOVE_LOCK_TIMEOUT.as_millis()), &advice.statement] {
                 let mut script = self.script(statement)?;
                 while script.next(self).await?.is_some() {}
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_proto::admin::DbDistributeReply;
 use quorate_tests::grid::{Grid, Options};
-use quorate_tests::sql::Gateways;
+use quorate_tests::sql::{Gateways, Session};
 use quorate_tests::wait::eventually;
 
 use crate::distribution::{ALL_KINDS, contents};
@@ -164,9 +164,10 @@ async fn commits_take_one_phase_at_home_and_two_after_a_table_has_spread() {
         let total = |name| metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
         ["quorate_one_phase_commits_total ", "quorate_two_phase_commits_total "].map(total)
     };
-    let mut session = grid.session(1);
+    let (mut session, mut requests) = (grid.session(1), Vec::new());
     for (clause, phases) in [("DEFAULT", 0), ("HASH", 1)] {
         session.batch(&format!("ALTER TABLE parent DISTRIBUTE BY {clause}")).await.unwrap();
+        session.batch("SELECT pg_stat_statements_reset()").await.unwrap();
         let before = commits().await;
         for _ in 0..20 {
             session.batch("UPDATE parent SET kind = (kind + 1) % 5 WHERE id < 30").await.unwrap();
@@ -174,7 +175,11 @@ async fn commits_take_one_phase_at_home_and_two_after_a_table_has_spread() {
         // Background work commits too, but rarely.
         let after = commits().await;
         assert!(after[phases] - before[phases] >= 20 && after[1 - phases] - before[1 - phases] < 10, "{after:?}");
+        let counted = |column| format!("SELECT {column} FROM pg_stat_statements WHERE query LIKE 'UPDATE parent%'");
+        assert_eq!(session.number(&counted("two_phase_commits / calls")).await.unwrap(), phases as i64);
+        requests.push(session.number(&counted("requests")).await.unwrap());
     }
+    assert!(requests[0] >= 20 && requests[1] >= 2 * requests[0], "{requests:?}");
     grid.finish().await;
 }
 
@@ -233,9 +238,21 @@ async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_o
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
+const PLACED: &str = "SELECT string_agg(distribution, ', ' ORDER BY tablename) FROM quorate_tables";
+const MOVES_OF_SALE: &str = "SELECT count(*) FROM pg_stat_progress_create_index WHERE relid = 'sale'::regclass";
+const PATIENCE: Duration = Duration::from_secs(120);
+
+async fn becomes(grid: &Grid, query: &str, wanted: &str) {
+    eventually(query, PATIENCE, async || {
+        let found = grid.session(1).value(query).await?;
+        anyhow::ensure!(found == wanted, "{found}");
+        Ok(())
+    })
+    .await;
+}
+
+/// Runs `operate` beside clients that never retry, and whose tables the advisor wants to spread.
+async fn beside_busy_shops(operate: impl AsyncFnOnce(&Grid, &mut Session)) {
     let grid = Grid::start_with(Options { instances: 3, managers: Some(1), k: 1, ..Options::default() }).await;
     let mut admin = grid.session(1);
     admin.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
@@ -263,26 +280,66 @@ async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered
             }
         }
     };
-    let becomes = async |query: &str, wanted: &str| {
-        eventually(query, Duration::from_secs(120), async || {
-            let found = grid.session(1).value(query).await?;
-            anyhow::ensure!(found == wanted, "{found}");
-            Ok(())
-        })
-        .await;
-    };
     let operator = async {
-        let placed = "SELECT string_agg(distribution, ', ' ORDER BY tablename) FROM quorate_tables";
-        becomes("SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
-        assert_eq!(admin.value(placed).await.unwrap(), "HOME, HOME, HOME");
-        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-        becomes("SELECT count(*) FROM pg_stat_progress_create_index WHERE relid = 'sale'::regclass", "1").await;
-        admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
-        becomes(placed, "HOME, HASH (shop), HASH (id)").await;
+        operate(&grid, &mut admin).await;
         is_done.set(true);
     };
     tokio::join!(client(2), client(3), operator);
     let counted = "SELECT concat(sum(sales), ' ', (SELECT count(*) FROM sale WHERE id >= 0)) FROM shop";
     assert_eq!(admin.value(counted).await.unwrap(), format!("{0} {0}", sales.get()));
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
+async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
+    beside_busy_shops(async |grid, admin| {
+        becomes(grid, "SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
+        assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
+        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+        becomes(grid, MOVES_OF_SALE, "1").await;
+        admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
+        becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
+async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_comments() {
+    beside_busy_shops(async |grid, admin| {
+        let is_logged = async |words: &[&str]| {
+            eventually(words[0], PATIENCE, async || {
+                let logs = (1..=grid.size()).map(|number| grid.log_text(number)).collect::<String>();
+                anyhow::ensure!(logs.lines().any(|line| words.iter().all(|word| line.contains(word))));
+                Ok(())
+            })
+            .await;
+        };
+        let (mut writer, mut brake) = (grid.session(2), grid.session(3));
+        writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
+        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+        is_logged(&["automatic table moves were interrupted", "lock timeout"]).await;
+        assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
+
+        // A serializable block takes no table lock. The move can begin, and its backfill stops at this row.
+        let lock = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM sale WHERE shop = 2 AND id = -1 FOR UPDATE";
+        brake.batch(lock).await.unwrap();
+        writer.batch("COMMIT").await.unwrap();
+        becomes(grid, MOVES_OF_SALE, "1").await;
+        writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30002)").await.unwrap();
+        admin.batch("GRANT SELECT ON sale TO PUBLIC").await.unwrap();
+        brake.batch("ROLLBACK").await.unwrap();
+
+        // No attempt to end the move keeps the table's DDL lock while the writer is open.
+        is_logged(&["could not complete a stalled index build", "lock timeout"]).await;
+        admin.batch("COMMENT ON TABLE sale IS 'sales'").await.unwrap();
+        assert_eq!(admin.value(MOVES_OF_SALE).await.unwrap(), "1");
+        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = off").await.unwrap();
+        writer.batch("COMMIT").await.unwrap();
+        let sale = "SELECT concat_ws(' ', distribution, obj_description(oid), (SELECT count(*) FROM sale WHERE id < 0), \
+            has_table_privilege('public', oid, 'SELECT')) FROM quorate_tables WHERE tablename = 'sale'";
+        becomes(grid, sale, "HASH (shop) sales 20002 t").await;
+    })
+    .await;
 }

@@ -1,7 +1,7 @@
 //! Runs the placement advisor without a client: for `quorate-admin` and the console, and to move tables by itself.
 //!
-//! Only the instance that leads the home slot's replica set starts moves. If two do during a change of leader, the
-//! catalog admits one move of a table at a time. Any instance resumes a move that has stalled, like an index build.
+//! Only the instance that leads the home slot's replica set starts moves, and resumes one that has stalled. If two do
+//! during a change of leader, the catalog admits one move of a table at a time.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -46,15 +46,19 @@ impl Database {
     }
 }
 
+/// Whether this instance leads the replica set of the home slot.
+pub(super) fn leads_home(database: &DatabaseState) -> bool {
+    database.router.leads(database.known().map.owner(HOME_SLOT))
+}
+
 /// Makes the automatic moves of a database with automatic placement. Never returns.
 pub(crate) async fn keep_placing(database: Arc<DatabaseState>) {
     let mut reviews = PlacementReviews::default();
     loop {
         quorate_raft::beat(REVIEW_INTERVAL).await;
-        let is_in_charge = database.has_auto_placement.load(Ordering::Relaxed) && {
-            let known = database.known();
-            known.sets.len() > 1 && database.router.leads(known.map.owner(HOME_SLOT))
-        };
+        let is_in_charge = database.has_auto_placement.load(Ordering::Relaxed)
+            && database.known().sets.len() > 1
+            && leads_home(&database);
         if !is_in_charge {
             reviews.interrupt();
         } else if let Err(error) = review(&database, &mut reviews).await {

@@ -9,6 +9,7 @@ use quorate_sql::exec::{Build, IndexReport};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::SetId;
 
+use super::advice::leads_home;
 use super::outdated::OutdatedObjects;
 use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, own_session};
@@ -77,7 +78,10 @@ async fn look(
     database.refresh_anywhere().await?;
     let mut session = own_session(database, Access::Open)?;
     let before = std::mem::replace(seen, session.index_builds().await?);
-    for build in before.into_iter().filter(|build| seen.contains(build)) {
+    // Each attempt to end an automatic move holds up writers, so only the instance that starts such moves makes one.
+    let (known, is_in_charge) = (database.known(), leads_home(database));
+    let is_due = |build: &Build| seen.contains(build) && (is_in_charge || !build.is_automatic(&known.catalog));
+    for build in before.into_iter().filter(is_due) {
         match session.continue_build(build).await {
             Ok(false) => {}
             Ok(true) => tracing::info!(database = database.name, "completed a stalled index build"),
