@@ -17,6 +17,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 pub use notifications::Notification;
+pub use waiting::advisory_waits;
 
 use crate::answer::Notice;
 use crate::board::{Answer, Member, Question, Signal, locked};

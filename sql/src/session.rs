@@ -45,7 +45,7 @@ use std::sync::atomic::AtomicU64;
 pub use crate::answer::{Column, CommandTag, Notice, NoticeMessage};
 pub use crate::board::Termination;
 pub use crate::cancel::{CancelHandle, Timer};
-pub use crate::coordination::Notification;
+pub use crate::coordination::{Notification, advisory_waits};
 pub use crate::value::Row;
 pub use activity::Watcher;
 pub use api::{CopyFormat, Environment, TransactionStatus};

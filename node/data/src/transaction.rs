@@ -1,6 +1,7 @@
 //! A SQL session's transaction over the replica sets. `catalog_rows` validates catalog rows and `ddl` changes them;
-//! `table_locks` makes DDL and writers wait for each other. `routing` and `keys` place reads and writes, `scan` reads
-//! pages, `foreign_keys` locks parents, and `isolation` implements the weaker isolation levels.
+//! `table_locks` makes DDL and writers wait for each other, and `lock_log` releases such locks at a savepoint.
+//! `routing` and `keys` place reads and writes, `scan` reads pages, `foreign_keys` locks parents, and `isolation`
+//! implements the weaker isolation levels.
 
 mod backfill;
 mod bulk_writes;
@@ -10,6 +11,7 @@ mod foreign_keys;
 mod id_set;
 mod isolation;
 mod keys;
+mod lock_log;
 mod lockers;
 mod optimistic;
 mod routing;
@@ -28,13 +30,14 @@ use quorate_levels::Feature;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::TableLock;
+use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
-    DetachedView, Durability, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows, RangeScan,
-    ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, TableUse, Transaction,
-    WriteMark,
+    DetachedView, Durability, ExcludedReaders, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows,
+    RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, TableUse,
+    Transaction, WriteMark,
 };
 use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
-use quorate_txn::protocol::{Epoch, SetId};
+use quorate_txn::protocol::{Epoch, SetId, Span};
 
 use crate::database::errors::{moved, session_error};
 use crate::database::state::{Access, DatabaseState};
@@ -43,6 +46,7 @@ use bulk_writes::BulkWrites;
 use ddl::DdlState;
 use id_set::IdSet;
 use isolation::{WeakIsolation, changed_catalog};
+use lock_log::LockMark;
 use optimistic::{Optimistic, Shortcut};
 use routing::Partial;
 use table_locks::TableLockState;
@@ -110,11 +114,12 @@ pub struct SessionTransaction {
     age: u64,
 }
 
-/// The catalog at a savepoint.
+/// The catalog and the table locks at a savepoint.
 struct Savepoint {
     number: u64,
     /// The committed catalog and the transaction's own, if it had one.
     altered: Option<(Arc<Catalog>, Arc<Catalog>)>,
+    locks: LockMark,
 }
 
 /// Which kind of first read takes a global read snapshot (a cut).
@@ -458,8 +463,12 @@ impl Transaction for SessionTransaction {
         self.tables.yields = true;
     }
 
-    fn exclude_readers(&mut self, objects: &[u32]) {
-        self.tables.exclusive = objects.to_vec();
+    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
+        self.lock_for_reading(table.id, wait).await
+    }
+
+    fn exclude_readers(&mut self, readers: ExcludedReaders) {
+        self.tables.excluded_readers = readers;
     }
 
     async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
@@ -481,6 +490,9 @@ impl Transaction for SessionTransaction {
         self.txn.read_as_of(self.read_mark.filter(|_| mode == ReadMode::Client).map(|mark| mark.0));
         if matches!(mode, ReadMode::Lock(how) if how.if_locked == IfLocked::Wait) && self.tables.has_deferred() {
             Box::pin(self.await_deferred()).await?;
+        }
+        if keys.first().is_some_and(|(_, key)| SystemRow::is_gate(key)) {
+            self.tables.log.keys.extend(keys.iter().map(|(_, key)| key.clone()));
         }
         if mode == ReadMode::Claim || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
             self.will_write(keys).await?;
@@ -533,6 +545,7 @@ impl Transaction for SessionTransaction {
             self.txn.set_lock_limit(LockLimit::Given(Duration::ZERO));
         }
         for set in self.sets(placement).await? {
+            self.tables.log.ranges.push((set, Span::range(range.start.clone(), range.end.clone())));
             self.txn.lock_range(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
             self.writes_in(set);
         }
@@ -629,7 +642,7 @@ impl Transaction for SessionTransaction {
 
     fn savepoint(&mut self, number: u64) {
         let altered = self.altered.clone().map(|altered| (self.known.catalog.clone(), altered));
-        self.savepoints.push(Savepoint { number, altered });
+        self.savepoints.push(Savepoint { number, altered, locks: self.mark_locks() });
         self.txn.savepoint(number);
     }
 
@@ -658,6 +671,10 @@ impl Transaction for SessionTransaction {
         }
         self.weak.iter_mut().for_each(|weak| weak.locked_ahead = 0);
         self.txn.unlock_since_savepoint().await.map(|()| true).map_err(self.fail())
+    }
+
+    async fn release_table_locks(&mut self) -> Result<(), Error> {
+        self.release_since_savepoint().await
     }
 
     fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {

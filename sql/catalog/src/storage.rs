@@ -25,8 +25,10 @@ use bytes::Bytes;
 pub use blocks::Block;
 pub use blocks::SequenceBlocks;
 pub use extents::{Extent, Extents};
-pub use gateways::{Gateways, HeldTable};
-pub use isolation::{DetachedView, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions, TableUse};
+pub use gateways::{Gateways, HeldTable, LockWait};
+pub use isolation::{
+    DetachedView, ExcludedReaders, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions, TableUse,
+};
 pub use marks::WriteMark;
 pub use pages::Pages;
 pub use past::{Durability, Epoch, Moment, Past};
@@ -426,12 +428,17 @@ pub trait Transaction: Send {
         let _ = (table, mode, wait);
         Ok(())
     }
+    /// LOCK TABLE in ACCESS SHARE mode as a query takes it, on which the commit does not rely. Returns false, with
+    /// nothing done, if queries take no locks. Errors as of [`Self::lock_table`].
+    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
+        let _ = (table, wait);
+        Ok(false)
+    }
     /// Declares that the running statement's DDL should wait for open writers without keeping new ones waiting.
     fn yield_to_writers(&mut self) {}
-    /// Declares that the running statement's DDL also waits for the readers of these objects and of any that it drops,
-    /// and that new readers wait for it. An empty list withdraws that. Only READ COMMITTED readers take part.
-    fn exclude_readers(&mut self, objects: &[u32]) {
-        let _ = objects;
+    /// Declares the readers that the running statement's DDL waits for, and that then wait for it.
+    fn exclude_readers(&mut self, readers: ExcludedReaders) {
+        let _ = readers;
     }
     /// Waits until the transactions that now hold any lock on a table have ended, without blocking others.
     async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
@@ -498,6 +505,11 @@ pub trait Transaction: Send {
     /// that savepoint, if it can. Returns whether it does so.
     async fn release_row_locks(&mut self) -> Result<bool, Error> {
         Ok(false)
+    }
+    /// After [`Self::rollback_to`] and [`Self::release_row_locks`]: releases the locks on tables and other objects that
+    /// were first taken since that savepoint. If it must keep them, they at least stop excluding readers.
+    async fn release_table_locks(&mut self) -> Result<(), Error> {
+        Ok(())
     }
     /// Marks the present state of the own writes under these storage ids. Marks nest, and outlast savepoints that are
     /// made later. A rollback to an earlier savepoint makes a mark unusable; it must still be dropped.

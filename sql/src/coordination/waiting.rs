@@ -2,16 +2,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::StreamExt;
+use futures::future::join_all;
 
 use super::Coordination;
 use crate::board::{Answer, Lock, LockTarget, Question, Standing, Token};
-use crate::storage::HeldTable;
+use crate::storage::system_rows::{decode, encode};
+use crate::storage::{Gateways, HeldTable, LockWait};
 
 pub(super) struct Waiting {
     sessions: BTreeMap<Token, Standing>,
-    /// Transactions, each with one that it waits for.
-    for_rows: Vec<(u64, u64)>,
+    for_rows: Vec<LockWait>,
+}
+
+async fn all_sessions(gateways: &dyn Gateways) -> BTreeMap<Token, Standing> {
+    let asked = gateways.numbers().into_iter().map(|gateway| gateways.ask(gateway, encode(&Question::Sessions)));
+    let sessions = join_all(asked).await.into_iter().flatten().flat_map(|response| match decode(&response) {
+        Ok(Answer::Sessions(sessions)) => sessions,
+        _ => Vec::new(),
+    });
+    sessions.map(|session| (session.token, session)).collect()
+}
+
+/// The id of each transaction that waits for an advisory lock, with each that it waits for, however indirectly.
+pub async fn advisory_waits(gateways: &dyn Gateways) -> Vec<(u64, u64)> {
+    let (waiting, mut waits) = (Waiting { sessions: all_sessions(gateways).await, for_rows: Vec::new() }, Vec::new());
+    for waiter in waiting.sessions.values().filter(|it| it.transaction != 0 && it.wanted.is_some()) {
+        // The sessions in between may have no transaction.
+        let (mut next, mut seen) = (vec![waiter], BTreeSet::new());
+        while let Some(session) = next.pop() {
+            for holder in waiting.blockers(session).filter(|holder| seen.insert(holder.token)) {
+                waits.extend((holder.transaction != 0).then_some((waiter.transaction, holder.transaction)));
+                next.push(holder);
+            }
+        }
+    }
+    waits
 }
 
 impl Coordination {
@@ -20,19 +45,14 @@ impl Coordination {
             return Waiting { sessions: BTreeMap::new(), for_rows: Vec::new() };
         }
         let for_rows = self.database.gateways().waits().await;
-        let answers: Vec<_> = self.ask_all(&Question::Sessions).collect().await;
-        let sessions = answers.into_iter().flat_map(|answer| match answer {
-            Some(Answer::Sessions(sessions)) => sessions,
-            _ => Vec::new(),
-        });
-        Waiting { sessions: sessions.map(|session| (session.token, session)).collect(), for_rows }
+        Waiting { sessions: all_sessions(self.database.gateways()).await, for_rows }
     }
 }
 
 impl Waiting {
     fn blockers<'a>(&'a self, waiter: &'a Standing) -> impl Iterator<Item = &'a Standing> {
         let holders: Vec<u64> =
-            self.for_rows.iter().filter(|(waits, _)| *waits == waiter.transaction).map(|(_, holder)| *holder).collect();
+            self.for_rows.iter().filter(|wait| wait.waiter == waiter.transaction).map(|wait| wait.blocker).collect();
         self.sessions.values().filter(move |other| {
             let has_lock = waiter.wanted.is_some_and(|wanted| other.held.iter().any(|held| held.excludes(wanted)));
             other.token != waiter.token && (has_lock || holders.contains(&other.transaction))
@@ -47,8 +67,8 @@ impl Waiting {
             let held = session.held.iter().copied().map(LockTarget::Advisory).chain(own.map(LockTarget::Transaction));
             let tables = tables.iter().filter(|table| Some(table.transaction) == own);
             let waits_for_row = tables.clone().all(|table| table.is_granted);
-            let waits = self.for_rows.iter().filter(|(waits, _)| waits_for_row && Some(*waits) == own);
-            let holders = waits.map(|(_, holder)| *holder);
+            let waits = self.for_rows.iter().filter(|wait| waits_for_row && Some(wait.waiter) == own);
+            let holders = waits.map(|wait| wait.blocker);
             let holders = BTreeSet::from_iter(holders).into_iter().map(LockTarget::Transaction);
             let wanted = session.wanted.map(LockTarget::Advisory).into_iter().chain(holders);
             let all = held.map(|target| (target, true)).chain(wanted.map(|target| (target, false)));
@@ -65,9 +85,10 @@ impl Waiting {
         waiter.flat_map(|waiter| self.blockers(waiter)).map(|blocker| blocker.process_id).collect()
     }
 
-    /// The process id of a session that this one waits for in a circle, if it is the one to give up: of those in the circle that want advisory
-    /// locks, that with the highest token.
-    pub(super) fn deadlock_of(&self, token: Token) -> Option<i32> {
+    /// The process id of the next session in a cycle whose victim is this one. Of the sessions in a cycle that want
+    /// advisory locks, the victim has the highest token. A cycle through a table's queue needs none.
+    pub(super) fn deadlock_of(mut self, token: Token) -> Option<i32> {
+        self.for_rows.retain(|wait| !wait.is_queued);
         let mut seen = BTreeSet::new();
         let found = self.blockers(self.sessions.get(&token)?).find(|first| {
             let mut next = vec![*first];

@@ -136,9 +136,8 @@ pub(crate) async fn lock_tables(
         if table.is_temporary() {
             continue;
         }
-        // A dump reads one snapshot, which DDL cannot disturb.
-        let keeps_ddl_out = statement.mode != TableLock::AccessShare || !run.context.read_only;
-        lock_table(table, statement, keeps_ddl_out, transaction).await.map_err(|mut error| {
+        let only_reads = statement.mode == TableLock::AccessShare && run.context.read_only;
+        lock_table(table, statement, only_reads, transaction).await.map_err(|mut error| {
             if error.code == SqlState::LOCK_NOT_AVAILABLE && !statement.waits {
                 error.message = format!("could not obtain lock on relation \"{}\"", table.name);
             }
@@ -160,9 +159,12 @@ pub(crate) async fn await_maintenance_gate(table: &Table, transaction: &mut dyn 
 async fn lock_table(
     table: &Table,
     &LockTables { mode, waits, .. }: &LockTables,
-    keeps_ddl_out: bool,
+    only_reads: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
+    if only_reads && transaction.lock_as_reader(table, waits).await? {
+        return Ok(());
+    }
     let (gates, shared) = match mode {
         TableLock::AccessShare => (0..1, true),
         TableLock::RowShare => (1..2, true),
@@ -184,7 +186,8 @@ async fn lock_table(
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
     let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
     transaction.get(&keys, ReadMode::Lock(RowLock { strength, if_locked, ..RowLock::EXCLUSIVE })).await?;
-    if keeps_ddl_out && mode != TableLock::RowExclusive {
+    // Where queries take no table locks, a dump does not hold up DDL either. It reads one snapshot.
+    if !only_reads && mode != TableLock::RowExclusive {
         transaction.lock_table(table, mode, waits).await?;
     }
     if mode >= TableLock::Share {

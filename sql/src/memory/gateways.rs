@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::MemoryDatabase;
 use crate::board::{Board, locked};
-use crate::storage::Gateways;
+use crate::storage::{Gateways, LockWait};
 
 impl MemoryDatabase {
     fn board_of(&self, gateway: u32) -> Option<Arc<Board>> {
@@ -37,7 +37,8 @@ impl Gateways for MemoryDatabase {
         self.board_of(gateway).is_none()
     }
 
-    async fn waits(&self) -> Vec<(u64, u64)> {
-        locked(&self.state).locks.waits()
+    async fn waits(&self) -> Vec<LockWait> {
+        let waits = locked(&self.state).locks.waits();
+        waits.into_iter().map(|(waiter, blocker)| LockWait { waiter, blocker, is_queued: false }).collect()
     }
 }

@@ -153,6 +153,7 @@ impl Session {
             if !self.settings.view().strict_locks() {
                 open.transaction.release_row_locks().await?;
             }
+            open.transaction.release_table_locks().await?;
             self.remembered.routines.roll_back_to(number, &mut *open.transaction);
             // What is prepared next is described by the tables of now.
             open.catalog = Some(open.transaction.catalog().await?);

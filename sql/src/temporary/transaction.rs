@@ -171,6 +171,10 @@ impl Transaction for TemporaryTransaction {
         self.inner.release_row_locks().await
     }
 
+    async fn release_table_locks(&mut self) -> Result<(), Error> {
+        self.inner.release_table_locks().await
+    }
+
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         if is_temporary(&range.start) { Ok(()) } else { self.inner.lock_range(placement, range, wait).await }
     }
@@ -292,8 +296,12 @@ impl Transaction for TemporaryTransaction {
         self.inner.yield_to_writers();
     }
 
-    fn exclude_readers(&mut self, objects: &[u32]) {
-        self.inner.exclude_readers(objects);
+    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
+        self.inner.lock_as_reader(table, wait).await
+    }
+
+    fn exclude_readers(&mut self, readers: crate::storage::ExcludedReaders) {
+        self.inner.exclude_readers(readers);
     }
 
     async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {

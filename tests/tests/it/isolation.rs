@@ -69,7 +69,12 @@ async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<
     for (at, (number, sql)) in steps.iter().enumerate() {
         tokio::time::sleep(CLOCK_TICK).await;
         let player = &mut players[number - 1];
-        assert!(player.running.is_none(), "{level}: session {number} still waits before {sql}");
+        // After ROLLBACK TO, a session may be shown as waiting for a moment longer than it does.
+        if let Some((step, running)) = player.running.take() {
+            let ended = tokio::time::timeout(STEP_MAX, running).await;
+            outcomes[step] +=
+                &ended.unwrap_or_else(|_| panic!("{level}: session {number} still waits before {sql}")).unwrap();
+        }
         player.running = Some((at, tokio::spawn(outcome(player.session.clone(), (*sql).to_owned()))));
         // The one that has moved first: it may set the others free.
         for turn in std::iter::once(number - 1).chain(0..SESSIONS) {
@@ -95,10 +100,10 @@ async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<
     outcomes
 }
 
-/// For each step what came of it at the three levels.
-async fn at_all_levels(gateways: &Gateways, steps: &[(usize, &str)]) -> Vec<String> {
+/// For each step what came of it at each level.
+async fn at_levels(gateways: &Gateways, levels: &[&str], steps: &[(usize, &str)]) -> Vec<String> {
     let mut all = Vec::new();
-    for level in LEVELS {
+    for level in levels {
         all.push(play(gateways, level, steps).await);
     }
     let joined = |at: usize| match all.iter().all(|outcomes| outcomes[at] == all[0][at]) {
@@ -108,7 +113,7 @@ async fn at_all_levels(gateways: &Gateways, steps: &[(usize, &str)]) -> Vec<Stri
     (0..steps.len()).map(joined).collect()
 }
 
-async fn check(name: &str) {
+async fn check(name: &str, levels: &[&str]) {
     let path = format!("{}/isolation/{name}", env!("CARGO_MANIFEST_DIR"));
     let script = std::fs::read_to_string(&path).unwrap();
     let (grid, postgres) = tokio::join!(Grid::start(), Postgres::start());
@@ -121,7 +126,8 @@ async fn check(name: &str) {
                 (number.parse().unwrap(), sql)
             });
         let (steps, gateways): (Vec<(usize, &str)>, _) = (steps.collect(), [grid.gateways(), postgres.gateways()]);
-        let (own, theirs) = tokio::join!(at_all_levels(&gateways[0], &steps), at_all_levels(&gateways[1], &steps));
+        let (own, theirs) =
+            tokio::join!(at_levels(&gateways[0], levels, &steps), at_levels(&gateways[1], levels, &steps));
         for (((number, sql), own), theirs) in steps.iter().zip(own).zip(theirs) {
             lines.push(format!("{number}: {sql}{ARROW}{own}"));
             lines.extend((own != theirs).then(|| format!("{ELSEWHERE}{ARROW}{theirs}")));
@@ -139,17 +145,23 @@ async fn check(name: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn anomalies_end_as_on_postgresql_or_stricter() {
-    check("anomalies").await;
+    check("anomalies", &LEVELS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn rows_that_change_meanwhile_end_as_on_postgresql_or_stricter() {
-    check("changes").await;
+    check("changes", &LEVELS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn locks_end_as_on_postgresql_or_stricter() {
-    check("locks").await;
+    check("locks", &LEVELS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn table_locks_end_as_on_postgresql_at_read_committed() {
+    check("table_locks", &LEVELS[..1]).await;
 }

@@ -189,6 +189,21 @@ async fn a_routine_that_has_committed_waits_for_an_advisory_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_holder_of_an_advisory_lock_passes_ddl_that_waits_for_it() {
+    let grid = start(Options { instances: 2, managers: Some(1), k: 1, ..Options::default() }, "").await;
+    let (mut waiter, mut admin, mut holder) = (connect(&grid, 1).await, connect(&grid, 2).await, grid.session(2));
+    must(&mut holder, "SELECT pg_advisory_lock(1)").await;
+    must(&mut waiter.0, "BEGIN; UPDATE p SET n = 1 WHERE id = 1").await;
+    let writers = async {
+        let pass = must(&mut holder, "BEGIN; UPDATE p SET n = 2 WHERE id = 2; COMMIT; SELECT pg_advisory_unlock(1)");
+        after_wait(&grid, &mut waiter, "SELECT pg_advisory_xact_lock(1); COMMIT", pass).await.unwrap();
+    };
+    after_wait(&grid, &mut admin, "ALTER TABLE p ADD a int", writers).await.unwrap();
+    assert_eq!(holder.number("SELECT sum(n) FROM p").await.unwrap(), 3);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_only_locks_rows_passes_trigger_ddl_until_it_writes() {
     let more = "CREATE TABLE seen (op text); INSERT INTO c (p) VALUES (1), (2), (3);
         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::CallError;
 use quorate_sql::board::Board;
-use quorate_sql::storage::{Gateways, HeldTable};
+use quorate_sql::storage::{Gateways, HeldTable, LockWait};
 use quorate_txn::traits::Sets as _;
 
 use super::state::{CATALOG_LEASE, DatabaseState};
@@ -113,7 +113,7 @@ impl Gateways for DatabaseState {
         silences.into_iter().min().is_some_and(|silence| silence >= SILENCE_MAX)
     }
 
-    async fn waits(&self) -> Vec<(u64, u64)> {
+    async fn waits(&self) -> Vec<LockWait> {
         self.all_waits().await
     }
 

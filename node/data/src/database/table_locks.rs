@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-pub(crate) use self::holder::{TableHolder, WaitPolicy};
+pub(crate) use self::holder::{HolderMark, TableHolder, WaitPolicy};
 use crate::store::catalog::MAP;
 
 /// A block under this id applies to every table.
@@ -295,6 +295,11 @@ impl TableLocks {
         };
         let _ = tokio::time::timeout(POLL_MAX, ended).await;
         users
+    }
+
+    /// Leaves a transaction with only these of its usages.
+    fn keep_usages(&self, txn: Txn, kept: &[(u32, Usage)]) {
+        self.change(|state| state.usages.insert(txn, kept.to_vec()));
     }
 
     /// Removes everything that a transaction holds here.

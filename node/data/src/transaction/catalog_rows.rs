@@ -84,8 +84,8 @@ impl SessionTransaction {
     pub(super) fn uses(&mut self, id: u32) {
         // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
         let has_read_version = self.altered.is_some() && !self.ddl.merges;
-        if !has_read_version && !self.txn.is_past() && !self.compared.contains(id) {
-            self.pending.insert(id);
+        if !has_read_version && !self.txn.is_past() && !self.compared.contains(id) && self.pending.insert(id) {
+            self.tables.log.rows.push(id);
         }
         self.want(id);
     }

@@ -44,6 +44,15 @@ pub(super) struct DdlState {
     next_storage_id: u32,
 }
 
+impl DdlState {
+    /// Notes that the DDL locks on these keys have been released.
+    pub(super) fn forget_locks(&mut self, released: &BTreeSet<Bytes>) {
+        for locked in [&mut self.exclusive, &mut self.shared] {
+            locked.retain(|id| !released.contains(&ddl_lock_key(*id)));
+        }
+    }
+}
+
 /// Catalog rows as they are stored, by id; `None` deletes.
 type EncodedRows = Vec<(u32, Option<Bytes>)>;
 
@@ -109,6 +118,7 @@ impl SessionTransaction {
         }
         self.require_all_sets()?;
         let keys = Vec::from_iter(ids.iter().copied().map(ddl_lock_key));
+        self.tables.log.keys.extend_from_slice(&keys);
         let locking = Locking { mode, ..Locking::default() };
         self.txn.lock(self.known.sets[0].0, &keys, locking).await.map_err(self.fail())?;
         if is_shared { &mut self.ddl.shared } else { &mut self.ddl.exclusive }.extend(ids);

@@ -67,6 +67,14 @@ impl SessionTransaction {
         }
     }
 
+    /// For a table that the commit no longer relies on in any way.
+    pub(super) fn forget_locker(&mut self, table: u32) {
+        self.tables.lockers.promoted.retain(|(promoted, _)| *promoted != table);
+        if self.tables.lockers.only_locked.remove(table) {
+            self.txn.set_marker(table_key(table), None);
+        }
+    }
+
     /// Before a key is written. Referential actions write tables that their statement does not name.
     pub(super) fn promote_owner_of(&mut self, key: &[u8]) {
         let is_owner = |id: &u32| {

@@ -18,11 +18,12 @@ use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{Placement, StatementOptions, TableUse};
+use quorate_sql::storage::{ExcludedReaders, Placement, StatementOptions, TableUse};
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
 use super::isolation::changed_catalog;
+use super::lock_log::LockLog;
 use super::lockers::Lockers;
 use crate::database::state::CATALOG_LEASE;
 use crate::database::table_locks::{Block, Blocks, TableHolder, Usage, WaitPolicy};
@@ -37,13 +38,13 @@ pub(super) struct TableLockState {
     pub(super) is_enabled: bool,
     /// See [`quorate_sql::storage::Transaction::yield_to_writers`].
     pub(super) yields: bool,
-    /// See [`quorate_sql::storage::Transaction::exclude_readers`]. Empty if the running statement excludes none.
-    pub(super) exclusive: Vec<u32>,
+    /// See [`quorate_sql::storage::Transaction::exclude_readers`].
+    pub(super) excluded_readers: ExcludedReaders,
     /// The options of the running statement, if it may take usages for reading.
     reading: Option<StatementOptions>,
     /// The running statement is still being planned, so its catalog can be replaced.
     is_planning: bool,
-    holder: Option<Box<TableHolder>>,
+    pub(super) holder: Option<Box<TableHolder>>,
     /// The usages to take before the next operation.
     wanted: Vec<(u32, Usage)>,
     /// The usages that the running LOCK TABLE puts off until it holds the table's gates. If it waited there with a
@@ -60,6 +61,7 @@ pub(super) struct TableLockState {
     /// The locked catalog rows whose markers for lockers it has locked too.
     pub(super) locked_locker_markers: IdSet,
     pub(super) lockers: Lockers,
+    pub(super) log: LockLog,
 }
 
 impl TableLockState {
@@ -67,7 +69,7 @@ impl TableLockState {
         TableLockState {
             is_enabled,
             yields: false,
-            exclusive: Vec::new(),
+            excluded_readers: ExcludedReaders::None,
             reading: None,
             is_planning: false,
             holder: None,
@@ -79,12 +81,13 @@ impl TableLockState {
             locked_markers: IdSet::default(),
             locked_locker_markers: IdSet::default(),
             lockers: Lockers::default(),
+            log: LockLog::default(),
         }
     }
 
     pub(super) fn begin_statement(&mut self, options: StatementOptions) {
         (self.is_planning, self.yields) = (true, false);
-        self.exclusive.clear();
+        self.excluded_readers = ExcludedReaders::None;
         self.reading = (self.is_enabled && options.readers_lock).then_some(options);
         self.wanted.clear();
         self.deferred.clear();
@@ -117,6 +120,15 @@ impl TableLockState {
     /// Called when the catalog is replaced. DDL that a usage waited for may have given its table new storage.
     pub(super) fn follow_storage_ids(&mut self, catalog: &Catalog) {
         let tables = self.unwritten.values().filter_map(|id| catalog.table_by_id(*id));
+        self.unwritten = tables.map(|table| (table.storage_id, table.id)).collect();
+    }
+
+    /// Called after usages were released, with the catalog rows that the commit no longer relies on.
+    pub(super) fn follow_release(&mut self, forgotten: &IdSet, catalog: &Catalog) {
+        self.wanted.retain(|(id, _)| !forgotten.contains(*id));
+        let strongest = BTreeMap::from_iter(self.holder.iter().flat_map(|holder| holder.usages()));
+        let unwritten = strongest.into_iter().filter(|(_, usage)| !matches!(usage, Usage::Read | Usage::Write));
+        let tables = unwritten.filter_map(|(id, _)| catalog.table_by_id(id));
         self.unwritten = tables.map(|table| (table.storage_id, table.id)).collect();
     }
 
@@ -343,6 +355,23 @@ impl SessionTransaction {
         self.holder().block([(table, block)].into(), WaitPolicy { timeout, yields: false }).await.map_err(self.fail())
     }
 
+    /// See [`quorate_sql::storage::Transaction::lock_as_reader`].
+    pub(super) async fn lock_for_reading(&mut self, table: u32, wait: bool) -> Result<bool, Error> {
+        if self.tables.reading.is_none() || self.txn.is_past() {
+            return Ok(false);
+        }
+        // No later operation of the transaction shall make the commit rely on the table.
+        self.weak.iter_mut().for_each(|weak| _ = weak.read_view.used.remove(table));
+        let (wanted, timeout) = ([(table, Usage::Read)], if wait { self.lock_timeout } else { Some(Duration::ZERO) });
+        if self.holder().has(table, Usage::Read) || self.holder().try_use(&wanted) {
+            return Ok(true);
+        }
+        self.holder().await_use(&wanted, &wanted, timeout).await.map_err(self.fail())?;
+        // The retry finds out whether the name now means another table, or none.
+        let is_gone = self.is_read_committed() && self.newest_catalog().await?.catalog.table_by_id(table).is_none();
+        if is_gone { Err(changed_catalog()) } else { Ok(true) }
+    }
+
     /// Whether the change of a row from the committed catalog to `own` affects its writers, but not its lockers.
     /// DDL that holds the writers of an unchanged table may go on to any change.
     fn spares_lockers(&self, own: &Catalog, id: u32) -> bool {
@@ -351,13 +380,11 @@ impl SessionTransaction {
 
     /// The block for DDL that makes `own` the transaction's catalog.
     pub(super) fn block_for(&self, own: &Catalog, id: u32, spares_lockers: bool) -> Block {
-        let exclusive = &self.tables.exclusive;
-        if spares_lockers {
-            Block::AllButLockers
-        } else if exclusive.contains(&id) || (!exclusive.is_empty() && own.object(id).is_none()) {
-            Block::AllAndReaders
-        } else {
-            Block::All
+        match &self.tables.excluded_readers {
+            ExcludedReaders::OfAll => Block::AllAndReaders,
+            ExcludedReaders::Of(ids) if ids.contains(&id) || own.object(id).is_none() => Block::AllAndReaders,
+            _ if spares_lockers => Block::AllButLockers,
+            _ => Block::All,
         }
     }
 
@@ -399,6 +426,7 @@ impl SessionTransaction {
         markers.retain(|id| !locked_markers.contains(*id));
         let keys = rows.iter().copied().map(table_key).chain(markers.iter().copied().map(marker_key));
         let keys = Vec::from_iter(keys.chain(of_lockers.iter().copied().map(locker_marker_key)));
+        self.tables.log.keys.extend_from_slice(&keys);
         for set in self.complete() {
             self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
         }

@@ -128,6 +128,11 @@ impl ReadSet {
         self.permanent.take_points(keys)
     }
 
+    /// Stops validating these system keys, except those that have become part of a range.
+    pub(crate) fn forget_system_keys(&mut self, keys: &BTreeSet<Bytes>) {
+        self.permanent.take_points(keys.iter());
+    }
+
     /// The spans that have no condition.
     pub(crate) fn plain(&mut self) -> Vec<Span> {
         let mut spans = self.permanent.plain();

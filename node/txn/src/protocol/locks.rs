@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{LogIndex, Operation, Patience, Term, TxnId};
+use super::{LogIndex, Operation, Patience, Span, Term, TxnId};
 use crate::clock::Timestamp;
 
 /// Asks for locks on keys, and for their newest values. Who asks so never gives way to an older holder: it looks for deadlocks itself.
@@ -141,6 +141,8 @@ pub struct LockRelease {
     pub key_shares: Vec<Bytes>,
     /// Keys in [`LockMode::Guard`].
     pub guards: Vec<Bytes>,
+    /// Ranges that are locked against writers, each exactly as it was requested.
+    pub ranges: Vec<Span>,
 }
 
 /// The newest version of a locked key. All is zero if it was never written, or too long ago to be known.

@@ -18,6 +18,17 @@ pub struct HeldTable {
     pub is_granted: bool,
 }
 
+/// A transaction that waits for a row or table lock, and one that it waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LockWait {
+    /// The id of the waiting transaction.
+    pub waiter: u64,
+    /// The id of the other.
+    pub blocker: u64,
+    /// The blocker is only ahead in a table's queue. The waiter passes it if that ends a cycle.
+    pub is_queued: bool,
+}
+
 /// One gateway and its ways to the others. Gateways are known by numbers that outlast their processes.
 #[async_trait]
 pub trait Gateways: Send + Sync {
@@ -31,8 +42,8 @@ pub trait Gateways: Send + Sync {
     async fn ask(&self, gateway: u32, question: Bytes) -> Option<Bytes>;
     /// Whether the database has not heard from a gateway for so long that what its sessions hold may be taken away.
     async fn is_gone(&self, gateway: u32) -> bool;
-    /// The ids of the transactions that wait for row or table locks, each with one that it waits for.
-    async fn waits(&self) -> Vec<(u64, u64)>;
+    /// The waits for row and table locks.
+    async fn waits(&self) -> Vec<LockWait>;
     /// The table locks of all gateways that respond.
     async fn table_locks(&self) -> Vec<HeldTable> {
         Vec::new()

@@ -112,6 +112,18 @@ pub enum TableUse {
     Write,
 }
 
+/// The tables on which DDL takes PostgreSQL's ACCESS EXCLUSIVE lock, if it changes them incompatibly.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ExcludedReaders {
+    /// No table.
+    #[default]
+    None,
+    /// The tables with these ids, and any that it drops.
+    Of(Vec<u32>),
+    /// Every table, as for a statement that drops objects together with their dependents.
+    OfAll,
+}
+
 /// A statement that begins.
 #[derive(Clone, Copy, Debug)]
 pub struct StatementOptions {

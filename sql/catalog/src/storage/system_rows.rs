@@ -18,6 +18,8 @@ pub const PLACE_OF_BUILDS: Placement = Placement::Slot(0);
 pub(super) const LOCKS: u32 = 19;
 /// Bytes that name what is locked; they decide the slot of the keys that begin with them.
 pub const LOCK_NAME_BYTES: usize = 9;
+/// The first byte of a gate's name. The names of advisory locks begin with 0 or 1.
+const GATE: u8 = 2;
 pub(super) const NOTIFICATIONS: u32 = 20;
 pub(super) const PLACE_OF_NOTIFICATIONS: Placement = Placement::Slot(0);
 pub(super) const DEFAULTS: u32 = 21;
@@ -56,7 +58,12 @@ impl SystemRow {
     /// A key that those lock who lock a table. It is never written.
     pub fn gate(table: u32, gate: u8) -> SystemRow {
         let [a, b, c, d] = table.to_be_bytes();
-        SystemRow::lock(&[2, 0, 0, 0, 0, a, b, c, d], &[gate])
+        SystemRow::lock(&[GATE, 0, 0, 0, 0, a, b, c, d], &[gate])
+    }
+
+    /// Whether a key is that of a [`SystemRow::gate`].
+    pub fn is_gate(key: &[u8]) -> bool {
+        key.strip_prefix(&key::storage_prefix(LOCKS)[..]).is_some_and(|name| name.first() == Some(&GATE))
     }
 
     /// How many batches of notifications there have been.

@@ -6,20 +6,41 @@
 use super::Editor;
 use crate::error::Error;
 use crate::parse::ddl::{
-    AlterOperation, Change, CommentTarget, PartitionAction, RoutineName, RoutineStatement, Rule, TypeName,
-    TypeStatement,
+    AlterOperation, Change, CommentTarget, PartitionAction, RoutineName, RoutineStatement, Rule, TriggerAction,
+    TypeName, TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::parse::{Ddl, TableName};
-use crate::storage::locked_catalog;
+use crate::storage::{ExcludedReaders, locked_catalog};
 
-/// Whether a statement can change the result of a query or make it fail, and PostgreSQL excludes readers for it.
+/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on every table that it changes. Those are not only its
+/// targets: a drop reaches the tables of dependent objects, and the parents of foreign keys and partitions.
+fn excludes_all_readers(ddl: &Ddl) -> bool {
+    let may_drop = |operation: &AlterOperation| {
+        matches!(
+            operation,
+            AlterOperation::DropColumn { .. } | AlterOperation::DropConstraint { .. } | AlterOperation::AlterType(_)
+        )
+    };
+    match &ddl.change {
+        Change::AlterTable { operations, .. } => operations.iter().any(may_drop),
+        Change::Drop { .. } => !ddl.concurrently,
+        Change::DropSchemas { .. }
+        | Change::DropOwned { .. }
+        | Change::Type(TypeStatement::Drop { .. } | TypeStatement::DropExtensions { .. })
+        | Change::Routine(RoutineStatement::Drop { .. }) => true,
+        _ => false,
+    }
+}
+
+/// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on its targets. Even if it changes no query's result,
+/// it must exclude readers from the start, or later DDL of its block could deadlock with a reader that writes.
 fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
     let concerns_readers = |operation: &AlterOperation| match operation {
         AlterOperation::AddConstraint(constraint) => !matches!(constraint.rule, Rule::ForeignKey(_)),
         AlterOperation::Partition(PartitionAction::Detach(_, concurrently)) => !(*concurrently && alone),
+        AlterOperation::Partition(PartitionAction::Attach(..)) | AlterOperation::Inherit(_) => true,
         AlterOperation::Partition(_)
-        | AlterOperation::Inherit(_)
         | AlterOperation::ValidateConstraint(_)
         | AlterOperation::SetTriggerState(..)
         | AlterOperation::Distribute(_) => false,
@@ -27,13 +48,14 @@ fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
     };
     match &ddl.change {
         Change::AlterTable { operations, .. } => operations.iter().any(concerns_readers),
-        Change::Drop { .. } => !ddl.concurrently,
+        Change::CreateTable(create) => create.partition_of.is_some(),
         Change::Refresh { with_data, .. } => !with_data,
+        Change::Trigger { action, .. } => !matches!(action, TriggerAction::Create(_)),
         Change::Truncate { .. }
         | Change::Rename { .. }
         | Change::SetSchema { .. }
         | Change::Policy { .. }
-        | Change::DropSchemas { .. } => true,
+        | Change::CreateView(_) => true,
         _ => false,
     }
 }
@@ -48,13 +70,33 @@ impl Editor<'_> {
             let targets = self.targets(change);
             if targets == locked || targets.is_empty() {
                 let affected = self.affected_tables(change, targets);
-                self.transaction.exclude_readers(if excludes_readers(ddl, self.alone) { &affected } else { &[] });
+                let readers = self.excluded_readers(ddl, &affected);
+                self.transaction.exclude_readers(readers);
                 let keeps_moves = matches!(change, Change::Grant(_) | Change::Comment(..));
                 return if keeps_moves { Ok(()) } else { self.cancel_moves(&affected) };
             }
             self.context.catalog = locked_catalog(self.transaction, &targets).await?;
             (self.published, locked) = (self.context.catalog.stamp(), targets);
         }
+    }
+
+    fn excluded_readers(&self, ddl: &Ddl, affected: &[u32]) -> ExcludedReaders {
+        if excludes_all_readers(ddl) {
+            return ExcludedReaders::OfAll;
+        }
+        if !excludes_readers(ddl, self.alone) {
+            return ExcludedReaders::None;
+        }
+        // A table that gains a child stays open to readers.
+        let parent = match &ddl.change {
+            Change::AlterTable { name, operations, .. } => match &operations[..] {
+                [AlterOperation::Partition(PartitionAction::Attach(..))] => self.find_table(name).ok(),
+                [AlterOperation::Inherit(parent)] => self.find_table(parent).ok(),
+                _ => None,
+            },
+            _ => None,
+        };
+        ExcludedReaders::Of(affected.iter().copied().filter(|id| Some(*id) != parent).collect())
     }
 
     /// Adds the tables that TRUNCATE names to a statement's targets, and the partitions and children of all of them.

@@ -219,6 +219,7 @@ impl<'a> Invocation<'a> {
         if !context.settings.strict_locks() {
             self.transaction.release_row_locks().await?;
         }
+        self.transaction.release_table_locks().await?;
         context.remembered.routines.roll_back_to(number, self.transaction);
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);

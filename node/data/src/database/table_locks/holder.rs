@@ -26,7 +26,7 @@ use crate::store::catalog::table_key;
 /// one, so that the request gets past writers that always overlap.
 const SLICE_FIRST: Duration = Duration::from_millis(200);
 const SLICE_MAX: Duration = Duration::from_millis(3200);
-/// How long the end of a transaction waits for the gateways to remove its blocks.
+/// How long a transaction waits for the gateways to remove its blocks.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
 
 /// How a transaction waits.
@@ -38,13 +38,24 @@ pub(crate) struct WaitPolicy {
     pub(crate) yields: bool,
 }
 
+/// The locks that a holder had at a savepoint.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct HolderMark {
+    usages: usize,
+    blocks: usize,
+}
+
 /// Dropping it releases the locks.
 pub(crate) struct TableHolder {
     database: Arc<DatabaseState>,
     txn: Txn,
     age: u64,
     usages: BTreeSet<(u32, Usage)>,
+    /// The same in the order in which they were taken.
+    usage_log: Vec<(u32, Usage)>,
     granted: Blocks,
+    /// The entries of `granted` in the order in which they were made. A later one replaces that of the same table.
+    block_log: Vec<(u32, Block)>,
     /// The number of its last message about blocks; 0 if the other gateways know of none.
     messages: u64,
 }
@@ -118,7 +129,56 @@ impl Drop for BlockRequest<'_> {
 
 impl TableHolder {
     pub(crate) fn new(database: Arc<DatabaseState>, txn: TxnId, age: u64) -> TableHolder {
-        TableHolder { database, txn: txn.0, age, usages: BTreeSet::new(), granted: Blocks::new(), messages: 0 }
+        TableHolder {
+            database,
+            txn: txn.0,
+            age,
+            usages: BTreeSet::new(),
+            usage_log: Vec::new(),
+            granted: Blocks::new(),
+            block_log: Vec::new(),
+            messages: 0,
+        }
+    }
+
+    pub(crate) fn mark(&self) -> HolderMark {
+        HolderMark { usages: self.usage_log.len(), blocks: self.block_log.len() }
+    }
+
+    /// The usages, with those of each table together and the strongest last.
+    pub(crate) fn usages(&self) -> impl Iterator<Item = (u32, Usage)> {
+        self.usages.iter().copied()
+    }
+
+    fn record_usages(&mut self, granted: &[(u32, Usage)]) {
+        self.usage_log.extend(granted.iter().filter(|usage| self.usages.insert(**usage)));
+    }
+
+    /// Releases the usages that were taken since a mark, except those of the tables that it `keeps`.
+    pub(crate) fn release_usages(&mut self, mark: HolderMark, keeps: impl Fn(u32) -> bool) {
+        let released = Vec::from_iter(self.usage_log.extract_if(mark.usages.., |(table, _)| !keeps(*table)));
+        if !released.is_empty() {
+            self.usages.retain(|usage| !released.contains(usage));
+            self.database.table_locks.keep_usages(self.txn, &self.usage_log);
+        }
+    }
+
+    /// Releases the blocks that were placed since a mark, or with `only_for_readers` lets readers pass them. Waits a
+    /// moment until the other gateways know.
+    pub(crate) async fn release_blocks(&mut self, mark: HolderMark, only_for_readers: bool) {
+        if only_for_readers {
+            let newer = self.block_log[mark.blocks..].iter_mut();
+            newer.filter(|(_, block)| *block == Block::AllAndReaders).for_each(|(_, block)| *block = Block::All);
+        } else {
+            self.block_log.truncate(mark.blocks);
+        }
+        let mut remaining = Blocks::new();
+        remaining.extend(self.block_log.iter().copied());
+        if remaining != self.granted {
+            self.granted = remaining;
+            let message = self.next_message(Blocks::new(), Stage::Postponed, &[]);
+            await_delivery(self.tell_others(message)).await;
+        }
     }
 
     /// Whether it has this usage of a table, or a stronger one.
@@ -130,7 +190,7 @@ impl TableHolder {
     pub(crate) fn try_use(&mut self, wanted: &[(u32, Usage)]) -> bool {
         let is_granted = self.database.table_locks.try_use(self.txn, wanted);
         if is_granted {
-            self.usages.extend(wanted.iter().copied());
+            self.record_usages(wanted);
         }
         is_granted
     }
@@ -149,7 +209,7 @@ impl TableHolder {
                 let mut changed = pin!(database.table_locks.changed.notified());
                 changed.as_mut().enable();
                 if database.table_locks.try_pass(txn, wanted, kept) {
-                    self.usages.extend(kept.iter().copied());
+                    self.record_usages(kept);
                     return;
                 }
                 changed.await;
@@ -168,6 +228,7 @@ impl TableHolder {
         if !users.is_empty() {
             supervise(&database, txn, wait, Some(table), policy.timeout, request.outlast(users, policy.yields)).await?;
         }
+        request.holder.block_log.extend(request.blocks.iter().map(|(table, block)| (*table, *block)));
         request.holder.granted.append(&mut request.blocks);
         Ok(())
     }
@@ -182,9 +243,7 @@ impl TableHolder {
 
     /// Releases the locks, and waits a moment for that: a client that is told of the end must not meet them again.
     pub(crate) async fn release(mut self) {
-        if let Some(told) = self.begin_release() {
-            drop(tokio::time::timeout(RELEASE_MAX, told).await);
-        }
+        await_delivery(self.begin_release()).await;
     }
 
     fn begin_release(&mut self) -> Option<JoinHandle<()>> {
@@ -211,6 +270,12 @@ impl TableHolder {
 impl Drop for TableHolder {
     fn drop(&mut self) {
         self.begin_release();
+    }
+}
+
+async fn await_delivery(told: Option<JoinHandle<()>>) {
+    if let Some(told) = told {
+        drop(tokio::time::timeout(RELEASE_MAX, told).await);
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A cycle that includes a table lock includes a transaction that waits for one, so only those look for such cycles.
 //! A cycle through a queued block ends when the waiter passes it. Any other needs a victim. The owner of a block is
-//! preferred, because an autocommit migration is retried unseen and an application's block is not.
+//! preferred, because an autocommit migration is retried unseen and an application's block is not. If the cycle
+//! includes an advisory lock, a session that waits for one is the victim, and finds that out itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use quorate_levels::Feature;
-use quorate_sql::storage::{Gateways as _, HeldTable};
+use quorate_sql::session::advisory_waits;
+use quorate_sql::storage::{Gateways as _, HeldTable, LockWait};
 use quorate_txn::protocol::TxnId;
 use serde::de::DeserializeOwned;
 
@@ -50,10 +52,14 @@ impl WaitGraph {
         seen.contains(&to)
     }
 
+    /// The owners of the queued blocks that a waiter is behind.
+    fn ahead_of(&self, txn: Txn) -> impl Iterator<Item = Txn> {
+        self.tables.get(&txn).into_iter().flat_map(|wait| &wait.blockers).filter(|it| it.is_queued).map(|it| it.txn)
+    }
+
     /// The owners of queued blocks that a waiter has to pass, because they are waiting for it.
     fn passes(&self, txn: Txn) -> Vec<Txn> {
-        let queued = self.tables.get(&txn).into_iter().flat_map(|wait| &wait.blockers).filter(|it| it.is_queued);
-        queued.map(|it| it.txn).filter(|owner| self.leads(*owner, txn, |_, _, _| true)).collect()
+        self.ahead_of(txn).filter(|owner| self.leads(*owner, txn, |_, _, _| true)).collect()
     }
 
     /// The next transaction in a cycle whose victim is `txn`.
@@ -108,7 +114,11 @@ impl DatabaseState {
         loop {
             tokio::time::sleep(pause).await;
             let known = Vec::from_iter(self.table_locks.state.lock().owners.keys().copied());
-            let (graph, owners) = Box::pin(self.wait_graph()).await;
+            let (mut graph, owners) = Box::pin(self.wait_graph()).await;
+            let deadlock = graph.deadlock(txn);
+            if graph.ahead_of(txn).next().is_some() {
+                graph.rows.extend(Box::pin(advisory_waits(self)).await);
+            }
             self.table_locks.change(|state| {
                 // The messages that ended or withdrew these blocks were lost, or their gateway is gone.
                 for owner in known.into_iter().filter(|owner| gateway_of(*owner) != self.own()) {
@@ -125,7 +135,7 @@ impl DatabaseState {
                 }
             });
             // The reports are not of one moment, so a cycle counts only if it is found twice.
-            match graph.deadlock(txn) {
+            match deadlock {
                 Some(next) if suspected == Some(next) => return next,
                 found => suspected = found,
             }
@@ -134,10 +144,13 @@ impl DatabaseState {
     }
 
     /// Each transaction that waits for a row or a table, with each that it waits for.
-    pub(crate) async fn all_waits(&self) -> Vec<(Txn, Txn)> {
-        let (WaitGraph { tables, mut rows }, _) = self.wait_graph().await;
-        rows.extend(tables.iter().flat_map(|(txn, wait)| wait.blockers.iter().map(|it| (*txn, it.txn))));
-        rows
+    pub(crate) async fn all_waits(&self) -> Vec<LockWait> {
+        let (WaitGraph { tables, rows }, _) = self.wait_graph().await;
+        let rows = rows.into_iter().map(|(waiter, blocker)| LockWait { waiter, blocker, is_queued: false });
+        let tables = tables.iter().flat_map(|(txn, wait)| {
+            wait.blockers.iter().map(|it| LockWait { waiter: *txn, blocker: it.txn, is_queued: it.is_queued })
+        });
+        rows.chain(tables).collect()
     }
 
     /// The table locks for `pg_locks`.

@@ -5,9 +5,13 @@
 //! rolls back are staged last, when they alone are above `transaction_memory`; then the savepoint is *crossed*, and
 //! going back to it is refused.
 
-use super::Transaction;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{Part, Transaction};
 use crate::coordinator::error::TxnError;
-use crate::protocol::{LockRelease, Operation};
+use crate::protocol::{LockRelease, Operation, SetId, Span};
 
 impl Transaction {
     /// From now on, going back to a savepoint also forgets the reads without a lock that were made since, except those
@@ -66,11 +70,30 @@ impl Transaction {
     /// Directly after [`Transaction::roll_back_to`]: releases the locks that were first taken since that savepoint, and
     /// forgets their rows. Needs feature level 4, and does nothing without [`Transaction::scope_reads_to_savepoints`].
     pub async fn unlock_since_savepoint(&mut self) -> Result<(), TxnError> {
+        self.send_releases(|part| part.spans.forget_locks()).await
+    }
+
+    /// Stops validating system keys, which no savepoint does by itself. No remaining write may rely on them.
+    pub fn forget_system_keys(&mut self, keys: &BTreeSet<Bytes>) {
+        self.parts.iter_mut().for_each(|part| part.spans.forget_system_keys(keys));
+    }
+
+    /// Releases the locks on system keys in all sets, and those of [`Transaction::lock_range`]. Keys that were read
+    /// under them are still validated. Needs feature level 4.
+    pub async fn unlock_system_keys(&mut self, keys: &[Bytes], ranges: &[(SetId, Span)]) -> Result<(), TxnError> {
+        self.send_releases(|part| {
+            let ranges = ranges.iter().filter(|(set, _)| *set == part.link.set).map(|(_, range)| range.clone());
+            LockRelease { keys: keys.to_vec(), ranges: ranges.collect(), ..LockRelease::default() }
+        })
+        .await
+    }
+
+    async fn send_releases(&mut self, mut of_part: impl FnMut(&mut Part) -> LockRelease) -> Result<(), TxnError> {
         let Some(txn) = self.txn() else { return Ok(()) };
         self.releases += 1;
         let mut releases = Vec::new();
         for (at, part) in self.parts.iter_mut().enumerate() {
-            let release = part.spans.forget_locks();
+            let release = of_part(part);
             if release != LockRelease::default() && part.hold.is_some() {
                 part.held = Default::default();
                 releases.push((at, Box::new(LockRelease { number: self.releases, ..release })));

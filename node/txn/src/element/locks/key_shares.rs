@@ -116,14 +116,15 @@ impl LockTable {
 
     /// Drops some locks and waiting requests of a transaction, and grants what becomes free.
     pub(crate) fn release_some(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
-        let LockRelease { keys, key_shares, guards, .. } = release;
+        let LockRelease { keys, key_shares, guards, ranges, .. } = release;
         if let Some(owner) = self.owners.get_mut(&txn) {
             key_shares.iter().for_each(|key| _ = owner.key_shares.remove(key));
             guards.iter().for_each(|key| _ = owner.guards.remove(key));
         }
         self.drop_key_shares_and_guards(txn, key_shares.iter(), guards.iter());
         let released = BTreeSet::from_iter(keys);
-        self.spans.retain(|lock| !(lock.txn == txn && lock.span.end.is_none() && released.contains(&lock.span.start)));
+        let is_released = |span: &Span| (span.end.is_none() && released.contains(&span.start)) || ranges.contains(span);
+        self.spans.retain(|lock| !(lock.txn == txn && is_released(&lock.span)));
         for key in keys.iter().chain(key_shares) {
             if let Some(lock) = self.keys.get_mut(key) {
                 lock.queue.retain(|waiter| waiter.txn != txn);
@@ -133,5 +134,6 @@ impl LockTable {
         for key in keys.iter().chain(key_shares) {
             self.grant_key(now, key);
         }
+        self.grant_in_spans(now, ranges);
     }
 }

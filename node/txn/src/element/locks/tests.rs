@@ -265,3 +265,15 @@ fn a_wait_that_expires_leaves_other_queues_to_the_tick() {
     locks.expire_within(k()..=k(), ms(5000), TIMEOUT, &|_| false);
     assert_eq!(waiters.each_mut().map(fate), [Some(Err(Some(TxnId(1)))), None]);
 }
+
+#[test]
+fn a_released_range_admits_its_waiters_and_another_range_stays() {
+    let (mut locks, range) = (LockTable::default(), |start, end| Span::range(Bytes::from(start), Bytes::from(end)));
+    for span in [range("a", "m"), range("m", "z")] {
+        assert_eq!(fate(&mut locks.lock_shared(ms(0), TxnId(1), &patience(1, false), &span)), Some(Ok(())));
+    }
+    let mut waiters = [k(), Bytes::from("x")].map(|key| locks.lock(ms(0), TxnId(2), &patience(2, false), &key));
+    let release = crate::protocol::LockRelease { number: 1, ranges: vec![range("a", "m")], ..Default::default() };
+    locks.release_once(ms(1), TxnId(1), &release);
+    assert_eq!(waiters.each_mut().map(fate), [Some(Ok(())), None]);
+}
