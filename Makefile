@@ -20,6 +20,7 @@
 #   make bench-instructions  instructions of one statement on the hot paths, by callgrind   (ARGS="--baseline PROGRAM")
 #   make bench-forum    the latency of ORM-style queries beside PostgreSQL                  (ARGS="EXISTS --scale 1 …")
 #   make bench-tpcc     TPC-C beside PostgreSQL with two synchronous standbys               (ARGS="--distribute …")
+#   make bench-scale-out  the busiest instance's CPU time with 3 and 12 instances           (ARGS="--workloads tpcc …")
 #   make bench-tpch     TPC-H beside PostgreSQL with two synchronous standbys               (ARGS="q06 --scale 1 …")
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
@@ -189,8 +190,8 @@ bench-instructions: build
 	@scripts/install-prerequisites bench
 	@exec bench/instructions --quorate "$(BIN)/quorate" $(ARGS)
 
-.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips
-bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips: bench-%: build
+.PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips bench-scale-out
+bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips bench-scale-out: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: bench-tpch

@@ -26,7 +26,7 @@ class LocalGrid(Server):
     def managers(self) -> str:
         return ",".join(f"127.0.0.1:{port}" for port in self.advertised_ports[:MANAGERS])
 
-    def start(self, replica_sets: int) -> None:
+    def start(self, replica_sets: int, placement: str | None = None) -> None:
         ports = zip(self.ports, self.peer_ports, self.advertised_ports, strict=True)
         for number, (sql, peer, advertised) in enumerate(ports, 1):
             options = {
@@ -50,7 +50,8 @@ class LocalGrid(Server):
             if time.time() > deadline:
                 raise RuntimeError("not all instances have joined")
             time.sleep(0.2)
-        self.admin(f"dbCreate bench --replica-sets {replica_sets} -wait")
+        option = f"--placement {placement}" if placement else ""
+        self.admin(f"dbCreate bench --replica-sets {replica_sets} {option} -wait")
         self.admin("dbOpen bench -wait")
 
     def admin(self, line: str) -> str:

@@ -52,7 +52,7 @@ class Server:
     name, user, database, ports, roots = "", "", "", [], []
     first_port = 15000
 
-    def tree(self):
+    def tree(self) -> dict[int, float]:
         """The processes of all roots and what descends from them, with their CPU seconds."""
         found = processes()
         children = {}

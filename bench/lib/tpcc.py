@@ -11,13 +11,14 @@ import statistics
 import time
 from dataclasses import dataclass, field
 
+from clients import Clients, Totals
+
 import peers
 import report
 import tpcc_data
 from peers import BenchmarkError, Peer
-from tpcc_clients import Clients, Totals
 from tpcc_data import Size
-from tpcc_transactions import MIX
+from tpcc_transactions import MIX, workload
 
 TARGET = 0.5
 
@@ -121,7 +122,7 @@ def main() -> bool:
         for subject in subjects:
             gateways = range(arguments.clients) if arguments.all_gateways else [0] * arguments.clients
             connections = [cleanup.enter_context(subject.peer.connect(arguments.isolation, it)) for it in gateways]
-            clients = Clients(connections, subject.prefix, size)
+            clients = Clients(connections, workload(subject.prefix, size))
             clients.run(arguments.warm_up, Totals())
             runs.append((subject, clients))
         for number in range(1, arguments.rounds + 1):

@@ -8,14 +8,11 @@ import random
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
 
+from clients import Request, Transaction, Workload
 from psycopg.pq.abc import PGresult
 
 from peers import BenchmarkError
 from tpcc_data import DISTRICTS, RUN_CONSTANT, Size, last_name, non_uniform
-
-Request = tuple[object, ...]
-# The generator's result says whether the transaction committed.
-Transaction = Generator[Request, PGresult, bool]
 
 _CUSTOMER = "c_w_id = $1 AND c_d_id = $2 AND c_id = $3"
 _ORDER_LINES = "ol_w_id = $1 AND ol_d_id = $2 AND ol_o_id = $3"
@@ -194,3 +191,21 @@ MIX: dict[str, tuple[Callable[[Terminal, random.Random], Transaction], int]] = {
     "delivery": (delivery, 4),
     "stock-level": (stock_level, 4),
 }
+
+
+def workload(prefix: str, size: Size, *, roams: bool = False) -> Workload:
+    """Each client keeps to one terminal, unless it `roams`: then it draws one for each transaction."""
+
+    def at_terminal(
+        transaction: Callable[[Terminal, random.Random], Transaction],
+    ) -> Callable[[int, random.Random], Transaction]:
+        def run(client: int, rng: random.Random) -> Transaction:
+            index = rng.randrange(size.warehouses * DISTRICTS) if roams else client
+            return transaction(
+                Terminal(size, 1 + index % size.warehouses, 1 + index // size.warehouses % DISTRICTS), rng
+            )
+
+        return run
+
+    statements = {name: text.replace("@", prefix) for name, text in STATEMENTS.items()}
+    return Workload(statements, {name: (at_terminal(transaction), share) for name, (transaction, share) in MIX.items()})

@@ -110,24 +110,15 @@ impl Grid {
         (began.elapsed().as_millis() / ROUND_TRIP.as_millis(), self.network.messages.load(Ordering::Relaxed))
     }
 
-    /// Scans a local index in every set.
-    async fn scan_index(&self, txn: &mut Transaction, view: Option<&mut View>) -> Result<(), TxnError> {
-        let (start, end) = (Bytes::from("index"), Bytes::from("index~"));
-        let range =
-            ScanRange { start, end, reverse: false, rows_max: 9, bytes_max: 999, program: None, condition: None };
-        let reads = |set: &SetId| SetReads { set: *set, keys: Vec::new(), ranges: vec![range.clone()] };
-        txn.read_batch(view, &Vec::from_iter(self.sets.iter().map(reads))).await.map(drop)
-    }
-
     async fn index_read(&self) -> (u128, usize) {
         let serializable = self.cost(async |txn| {
-            self.scan_index(txn, None).await?;
+            scan_index(txn, None, &self.sets).await?;
             txn.get(2, &[key()]).await.map(drop)
         });
         let serializable = serializable.await;
         let read_committed = self.cost(async |txn| {
             let mut view = txn.view();
-            self.scan_index(txn, Some(&mut view)).await?;
+            scan_index(txn, Some(&mut view), &self.sets).await?;
             txn.get_in(&mut view, 2, &[key()]).await?;
             view.validate().await
         });
@@ -138,6 +129,13 @@ impl Grid {
 
 fn key() -> Bytes {
     Bytes::from("row")
+}
+
+async fn scan_index(txn: &mut Transaction, view: Option<&mut View>, sets: &[SetId]) -> Result<(), TxnError> {
+    let (start, end) = (Bytes::from("index"), Bytes::from("index~"));
+    let range = ScanRange { start, end, reverse: false, rows_max: 9, bytes_max: 999, program: None, condition: None };
+    let reads = |set: &SetId| SetReads { set: *set, keys: Vec::new(), ranges: vec![range.clone()] };
+    txn.read_batch(view, &Vec::from_iter(sets.iter().map(reads))).await.map(drop)
 }
 
 async fn read_unlocked(txn: &mut Transaction) -> Result<(), TxnError> {
@@ -204,7 +202,7 @@ fn a_cascade_takes_one_round_trip_to_find_the_children_and_one_to_lock_them() {
             let grid = Grid::start(sets, true).await;
             let cascade = grid.cost(async |txn| {
                 read_unlocked(txn).await?;
-                grid.scan_index(txn, None).await?;
+                scan_index(txn, None, &grid.sets).await?;
                 lock(txn, &[1, 2, 3], IfHeld::Abort).await?;
                 lock(txn, &[2, 3], IfHeld::Abort).await?;
                 write(txn, &[1, 2, 3]).await
@@ -283,4 +281,39 @@ fn rows_behind_a_held_row_are_not_kept_and_earlier_locks_are_not_lost() {
         }
         assert_eq!(free, [5, 7]);
     });
+}
+
+/// The work of a transaction at its home, or of one tenant, must not grow with the grid.
+#[test]
+fn requests_with_3_12_and_48_sets() {
+    let costs = [3, 12, 48].map(|sets| {
+        super::runtime().block_on(async {
+            let grid = Grid::start(sets, true).await;
+            let block = async |used: &[SetId]| {
+                grid.cost(async |txn| {
+                    let mut view = txn.view();
+                    txn.get_in(&mut view, used[0], &[key()]).await?;
+                    view.validate().await?;
+                    lock(txn, used, IfHeld::Wait).await?;
+                    write(txn, used).await
+                })
+                .await
+            };
+            let index_at_home = grid.cost(async |txn| {
+                let mut view = txn.view();
+                scan_index(txn, Some(&mut view), &[1]).await?;
+                txn.get_in(&mut view, 1, &[key()]).await?;
+                view.validate().await
+            });
+            let index_at_home = index_at_home.await;
+            let snapshot = grid.cost(async |txn| txn.take_cut(&grid.sets).await.map(drop)).await;
+            [block(&[1]).await, block(&[1, 2]).await, index_at_home, grid.index_read().await, snapshot]
+        })
+    });
+    let of = |case: usize| costs.map(|costs| costs[case]);
+    assert_eq!(of(0), [(3, 3); 3], "a block in one set");
+    assert_eq!(of(1), [(3, 5); 3], "a block in two sets");
+    assert_eq!(of(2), [(1, 1); 3], "an index read of a table at home");
+    assert_eq!(of(3), [(3, 6), (3, 7), (3, 7)], "an index read of a hashed table");
+    assert_eq!(of(4), [(3, 6), (3, 24), (3, 96)], "a global read snapshot");
 }

@@ -1,4 +1,4 @@
-"""Runs TPC-C terminals without think time.
+"""Runs a mix of transactions from several clients, without think time.
 
 The clients share the machine with the servers, so they must be cheap: one thread drives all connections through libpq's
 asynchronous calls. Each prepared statement is one round trip, as in an ordinary application.
@@ -8,18 +8,29 @@ import random
 import select
 import time
 from collections import Counter, defaultdict
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 
 from psycopg import pq
 from psycopg.pq.abc import PGconn, PGresult
 
 from peers import BenchmarkError, Connection
-from tpcc_data import DISTRICTS, Size
-from tpcc_transactions import MIX, STATEMENTS, Request, Terminal
+
+# The name of a prepared statement, and its parameters.
+Request = tuple[object, ...]
+# The generator's result says whether the transaction committed.
+Transaction = Generator[Request, PGresult, bool]
 
 _RETRYABLE = (b"40001", b"40P01")
 _STALL_SECONDS = 60
+
+
+@dataclass(frozen=True)
+class Workload:
+    """`mix` has each transaction with its share. A transaction gets its client's index and a random generator."""
+
+    statements: dict[str, str]
+    mix: dict[str, tuple[Callable[[int, random.Random], Transaction], int]]
 
 
 @dataclass
@@ -43,18 +54,15 @@ class _Conflict(Exception):
 class Clients:
     """`committed` counts all commits, including those outside the measured time."""
 
-    def __init__(self, connections: list[Connection], prefix: str, size: Size) -> None:
+    def __init__(self, connections: list[Connection], workload: Workload) -> None:
         self.committed: Counter[str] = Counter()
         self._connections = connections
-        self._terminals = [
-            Terminal(size, 1 + index % size.warehouses, 1 + index // size.warehouses % DISTRICTS)
-            for index in range(len(connections))
-        ]
+        self._mix = workload.mix
         self._rng = random.Random(1)
         self._deck = self._shuffled_mix()
         for connection in connections:
-            for name, text in STATEMENTS.items():
-                _check(connection.pgconn.prepare(name.encode(), text.replace("@", prefix).encode()), name)
+            for name, text in workload.statements.items():
+                _check(connection.pgconn.prepare(name.encode(), text.encode()), name)
 
     def run(self, seconds: float, totals: Totals) -> None:
         """Adds to `totals`. Transactions that are in progress at the end are completed, but not measured."""
@@ -67,8 +75,8 @@ class Clients:
             last_sent[socket] = name = str(request[0])
             active[socket][0].send_query_prepared(name.encode(), [str(it).encode() for it in request[1:]])
 
-        for connection, terminal in zip(self._connections, self._terminals, strict=True):
-            socket, work = connection.pgconn.socket, self._work(terminal, end, totals)
+        for client, connection in enumerate(self._connections):
+            socket, work = connection.pgconn.socket, self._work(client, end, totals)
             active[socket] = (connection.pgconn, work)
             poll.register(socket, select.POLLIN)
             send(socket, next(work))
@@ -96,13 +104,13 @@ class Clients:
         totals.seconds += seconds
         totals.client_cpu += time.process_time() - cpu_before
 
-    def _work(self, terminal: Terminal, end: float, totals: Totals) -> Generator[Request, PGresult, None]:
+    def _work(self, client: int, end: float, totals: Totals) -> Generator[Request, PGresult, None]:
         while True:
             name, seed, start = next(self._deck), self._rng.getrandbits(32), time.monotonic()
             retries = 0
             while True:
                 try:
-                    committed = yield from MIX[name][0](terminal, random.Random(seed))
+                    committed = yield from self._mix[name][0](client, random.Random(seed))
                     break
                 except _Conflict:
                     retries += 1
@@ -114,8 +122,8 @@ class Clients:
             totals.retries[name] += retries
 
     def _shuffled_mix(self) -> Iterator[str]:
-        """Every hundred transactions have exactly the standard mix."""
-        deck = [name for name, (_, share) in MIX.items() for _ in range(share)]
+        """Each pass through the deck has exactly the shares of the mix."""
+        deck = [name for name, (_, share) in self._mix.items() for _ in range(share)]
         while True:
             self._rng.shuffle(deck)
             yield from deck

@@ -1,0 +1,211 @@
+"""Measures the busiest instance's CPU time per transaction in grids of 3 and 12 instances, after automatic moves.
+
+Instances that share a machine cannot raise its throughput. On separate hosts the busiest one sets the limit, so the
+ratio of its CPU time between two grids is a projected speedup. It leaves out all waiting.
+
+Each grid has one replica set per instance, with three copies, and PLACEMENT auto. Data and clients grow with the
+instances, and no schema names a distribution. The clients run at READ COMMITTED while the advisor moves the tables.
+Messages are the TCP segments with data between instances. The cost of the idle grid is subtracted.
+"""
+
+import argparse
+import contextlib
+import re
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from clients import Clients, Totals, Workload
+from tenants import Tenants
+
+import peers
+import report
+import servers
+import tpcc_data
+import tpcc_transactions
+from local_grid import LocalGrid
+from peers import BenchmarkError, Connection
+
+TARGET = 3
+WORKLOADS = ("tpcc", "tenant-column", "tenant-schemas")
+# The advisor needs two periods for a move, and reviews a little late.
+PERIOD_SECONDS, QUIET_SECONDS = 3, 15
+MOVE_SECONDS_MAX = 600
+PLACEMENTS = "SELECT schemaname, tablename, distribution FROM quorate_tables ORDER BY 1, 2"
+
+Check = Callable[[Counter[str]], bool]
+
+
+@dataclass(frozen=True)
+class Usage:
+    """Per second: the CPU seconds of each instance, and the messages between them."""
+
+    cpu: list[float]
+    messages: float
+
+
+@dataclass(frozen=True)
+class Cost:
+    """Per transaction: CPU milliseconds, and messages."""
+
+    busiest: float
+    total: float
+    messages: float
+
+
+@dataclass(frozen=True)
+class Result:
+    at_home: Cost
+    moved: Cost
+    during_moves: Totals
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="bench/scale-out", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quorate", metavar="BINARY", required=True, help="quorate-admin must be next to it")
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS, help="default: all")
+    parser.add_argument("--instances", type=peers.positive, nargs="+", default=[3, 12], metavar="N", help="at least 3")
+    parser.add_argument(
+        "--tenants", type=peers.positive, default=4, metavar="N", help="or warehouses, per instance (default: 4)"
+    )
+    parser.add_argument("--no-duplicate", action="store_true", help="do not let the advisor duplicate tables")
+    parser.add_argument("--seconds", type=float, default=10, metavar="S", help="of each measurement (default: 10)")
+    parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
+    parser.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
+    arguments = parser.parse_args()
+    if min(arguments.instances) < 3:
+        parser.error("three copies need at least 3 instances")
+    return arguments
+
+
+def load(name: str, tenants: int, connection: Connection) -> tuple[Workload, Check]:
+    """Returns the workload, and a check of the tables against the counts of its committed transactions."""
+    if name != "tpcc":
+        schema = Tenants(tenants, has_schemas=name == "tenant-schemas")
+        schema.load(connection)
+        return schema.workload(), lambda committed: schema.is_consistent(connection, committed)
+    size = tpcc_data.Size(tenants, items=1000, customers=30)
+    tpcc_data.load(connection, "tpcc_", size, distributed=False)
+
+    def check(committed: Counter[str]) -> bool:
+        orders, payments = committed["new-order"], committed["payment"]
+        return not tpcc_data.inconsistencies(connection, "tpcc_", size, orders=orders, payments=payments)
+
+    return tpcc_transactions.workload("tpcc_", size, roams=True), check
+
+
+def segments(grid: LocalGrid) -> dict[str, int]:
+    """The segments with data that each socket between two instances has sent."""
+    ports = " or ".join(f"sport = :{port} or dport = :{port}" for port in grid.peer_ports)
+    listing = servers.run(["ss", "--tcp", "--info", "--numeric", "--oneline", "--no-header", ports])
+    found = re.findall(r"(\S+:\d+\s+\S+:\d+) .*\bdata_segs_out:(\d+)", listing)
+    return {" ".join(socket.split()): int(count) for socket, count in found}
+
+
+def usage(grid: LocalGrid, work: Callable[[], None]) -> Usage:
+    sent, cpu, start = segments(grid), grid.tree(), time.monotonic()
+    work()
+    cpu_after, seconds = grid.tree(), time.monotonic() - start
+    if any(pid not in cpu_after for pid in grid.roots):
+        raise BenchmarkError("an instance has stopped")
+    messages = sum(count - sent.get(socket, 0) for socket, count in segments(grid).items())
+    return Usage([(cpu_after[pid] - cpu[pid]) / seconds for pid in grid.roots], messages / seconds)
+
+
+def cost(grid: LocalGrid, clients: Clients, idle: Usage, seconds: float) -> Cost:
+    clients.run(seconds / 4, Totals())
+    totals = Totals()
+    busy = usage(grid, lambda: clients.run(seconds, totals))
+    if not totals.transactions:
+        raise BenchmarkError("no transaction ended within the measurement")
+    rate = totals.transactions / totals.seconds
+    times = [1000 * (used - base) / rate for used, base in zip(busy.cpu, idle.cpu, strict=True)]
+    return Cost(max(times), sum(times), (busy.messages - idle.messages) / rate)
+
+
+def await_moves(admin: Connection, clients: Clients, mode: str) -> Totals:
+    """Runs the clients until no table has moved for a while, and then pauses the advisor."""
+    for setting in (f"moves_period = {PERIOD_SECONDS}", "moves_rate = 1", f"moves = '{mode}'"):
+        admin.execute(f"ALTER DATABASE bench SET quorate.placement_{setting}".encode())
+    totals, placements = Totals(), admin.execute(PLACEMENTS).fetchall()
+    start = changed = time.monotonic()
+    # The first move may have to wait for enough samples.
+    quiet = 4 * QUIET_SECONDS
+    while time.monotonic() < changed + quiet:
+        if time.monotonic() > start + MOVE_SECONDS_MAX:
+            raise BenchmarkError(f"tables are still moving after {MOVE_SECONDS_MAX} s")
+        clients.run(PERIOD_SECONDS, totals)
+        before, placements = placements, admin.execute(PLACEMENTS).fetchall()
+        if placements != before or admin.execute("SELECT 1 FROM pg_stat_progress_create_index").fetchall():
+            changed, quiet = time.monotonic(), QUIET_SECONDS
+    admin.execute("ALTER DATABASE bench SET quorate.placement_moves = off")
+    kinds = Counter(re.sub(r"HOME \(\d+\)", "another HOME", distribution) for *_, distribution in placements)
+    summary = ", ".join(f"{count} {kind}" for kind, count in sorted(kinds.items()))
+    print(f"  after {changed - start:.0f} s of moves: {summary}", flush=True)
+    return totals
+
+
+def measure(arguments: argparse.Namespace, name: str, instances: int) -> Result:
+    print(f"{name}, {instances} instances", flush=True)
+    with (
+        tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=arguments.data) as folder,
+        contextlib.ExitStack() as cleanup,
+    ):
+        grid = LocalGrid(arguments.quorate, folder, arguments.base_port, instances)
+        cleanup.callback(grid.stop)
+        grid.start(replica_sets=instances, placement="auto")
+        peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
+        admin = cleanup.enter_context(peer.connect())
+        idle = usage(grid, lambda: time.sleep(arguments.seconds / 2))
+        workload, check = load(name, arguments.tenants * instances, admin)
+        # The load must count neither as the advisor's workload nor, by its compactions, as the clients' cost.
+        time.sleep(arguments.seconds / 2)
+        admin.execute("SELECT pg_stat_statements_reset()")
+        clients = Clients([cleanup.enter_context(peer.connect(gateway=it)) for it in range(instances)], workload)
+        at_home = cost(grid, clients, idle, arguments.seconds)
+        during_moves = await_moves(admin, clients, "on" if arguments.no_duplicate else "duplicate")
+        result = Result(at_home, cost(grid, clients, idle, arguments.seconds), during_moves)
+        if not check(clients.committed):
+            raise BenchmarkError(f"the tables of {name} are inconsistent")
+        print(f"  busiest instance: {at_home.busiest:.2f} ms at home, then {result.moved.busiest:.2f} ms", flush=True)
+        return result
+
+
+def table_line(name: str, instances: int, result: Result) -> list[str]:
+    at_home, moved, during = result.at_home, result.moved, result.during_moves
+    return [
+        name,
+        str(instances),
+        f"{at_home.busiest:.2f} → {moved.busiest:.2f}",
+        f"{at_home.total:.2f} → {moved.total:.2f}",
+        f"{at_home.messages:.0f} → {moved.messages:.0f}",
+        f"{1000 * max(max(times) for times in during.latencies.values()):.0f}",
+        str(during.retries.total()),
+    ]
+
+
+def benchmark() -> bool:
+    arguments = parse_arguments()
+    results = {(name, it): measure(arguments, name, it) for name in arguments.workloads for it in arguments.instances}
+    header = ["Workload", "Instances", "Busiest, ms", "All, ms", "Messages", "Slowest in moves, ms", "Retries in moves"]
+    print("\nPer transaction, at home → after the moves:\n")
+    print(report.markdown(header, [table_line(*key, result) for key, result in results.items()]), end="\n\n")
+    fewest, most, is_met = min(arguments.instances), max(arguments.instances), True
+    # The target is for four times the instances, and in proportion for other sizes.
+    target = TARGET * most / fewest / 4
+    for name in arguments.workloads if most > fewest else []:
+        speedup = results[name, fewest].moved.busiest / results[name, most].moved.busiest
+        verdict = peers.verdict(speedup >= target)
+        print(
+            f"{name}: projected speedup, {fewest} to {most} instances: {speedup:.1f} (at least {target:g}: {verdict})"
+        )
+        is_met &= speedup >= target
+    return is_met
+
+
+if __name__ == "__main__":
+    peers.run(benchmark)
