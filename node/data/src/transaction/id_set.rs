@@ -2,7 +2,7 @@
 //! statement several hundred instructions to fill, iterate and drop.
 
 /// Ids in ascending order, without duplicates.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct IdSet(Vec<u32>);
 
 impl IdSet {

@@ -31,7 +31,7 @@ pub(super) struct LockLog {
 }
 
 /// The table locks at a savepoint.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(super) struct LockMark {
     rows: usize,
     keys: usize,
@@ -63,6 +63,10 @@ impl SessionTransaction {
         else {
             return Ok(());
         };
+        // The usual case for an exception handler in a loop.
+        if mark == self.mark_locks() {
+            return Ok(());
+        }
         let keeps_locks = self.weak.is_none() || self.strict_locks;
         if !keeps_locks {
             let kept = self.kept_rows(&mark);
@@ -78,7 +82,8 @@ impl SessionTransaction {
 
     fn kept_rows(&self, mark: &LockMark) -> IdSet {
         let (log, mut kept) = (&self.tables.log, IdSet::default());
-        let locked = self.tables.locked_rows.iter().filter(|id| log.keys[..mark.keys].contains(&table_key(**id)));
+        let older = BTreeSet::from_iter(&log.keys[..mark.keys]);
+        let locked = self.tables.locked_rows.iter().filter(|id| older.contains(&table_key(**id)));
         for id in log.rows[..mark.rows].iter().chain(locked).chain(&[MAP]) {
             kept.insert(*id);
         }

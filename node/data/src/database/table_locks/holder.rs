@@ -39,7 +39,7 @@ pub(crate) struct WaitPolicy {
 }
 
 /// The locks that a holder had at a savepoint.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) struct HolderMark {
     usages: usize,
     blocks: usize,
