@@ -28,6 +28,8 @@ pub(super) struct LockLog {
     pub(super) keys: Vec<Bytes>,
     /// The ranges of LOCK TABLE.
     pub(super) ranges: Vec<(SetId, Span)>,
+    /// The kept rows whose locks an earlier rollback has released. The commit still validates them.
+    validated: IdSet,
 }
 
 /// The table locks at a savepoint.
@@ -47,7 +49,7 @@ fn keys_of_row(id: u32) -> [Bytes; 3] {
 
 impl SessionTransaction {
     pub(super) fn mark_locks(&self) -> LockMark {
-        let LockLog { rows, keys, ranges } = &self.tables.log;
+        let LockLog { rows, keys, ranges, .. } = &self.tables.log;
         LockMark {
             rows: rows.len(),
             keys: keys.len(),
@@ -87,6 +89,12 @@ impl SessionTransaction {
         for id in log.rows[..mark.rows].iter().chain(locked).chain(&[MAP]) {
             kept.insert(*id);
         }
+        // A cursor takes its usage when it is declared, but relies on the row only from its first FETCH on.
+        for (id, usage) in self.tables.holder.iter().flat_map(|holder| holder.usages_at(mark.holder)) {
+            if *usage != Usage::Read {
+                kept.insert(*id);
+            }
+        }
         kept
     }
 
@@ -99,6 +107,7 @@ impl SessionTransaction {
         self.txn.forget_system_keys(&forgotten.iter().copied().flat_map(keys_of_row).collect());
         for id in forgotten.iter().copied() {
             self.compared.remove(id);
+            self.tables.log.validated.remove(id);
             self.pending.remove(id);
             self.forget_locker(id);
             self.weak.iter_mut().filter(|_| mark.used.contains(id)).for_each(|weak| _ = weak.read_view.used.insert(id));
@@ -117,13 +126,15 @@ impl SessionTransaction {
 
     async fn release_at_leaders(&mut self, mark: &LockMark, kept: &IdSet) -> Result<(), Error> {
         let (tables, locked_parents) = (&mut self.tables, &self.locked_parents);
-        let LockLog { keys, ranges, .. } = &mut tables.log;
+        let LockLog { keys, ranges, validated, .. } = &mut tables.log;
         if keys.len() == mark.keys && ranges.len() == mark.ranges {
             return Ok(());
         }
         // A kept row that was locked is validated itself, and not by its marker, so even compatible DDL has to wait.
-        let is_validated = |id: &u32| keys[mark.keys..].contains(&table_key(*id));
-        let kept_ddl_locks = Vec::from_iter(kept.iter().copied().filter(is_validated).map(ddl_lock_key));
+        for id in kept.iter().copied().filter(|id| keys[mark.keys..].contains(&table_key(*id))) {
+            validated.insert(id);
+        }
+        let kept_ddl_locks = Vec::from_iter(validated.iter().copied().map(ddl_lock_key));
         let mut released = BTreeSet::from_iter(keys.extract_if(mark.keys.., |key| !kept_ddl_locks.contains(key)));
         keys.iter().for_each(|older| _ = released.remove(older));
         let mut released_ranges = ranges.split_off(mark.ranges);

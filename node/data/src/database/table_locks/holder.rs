@@ -150,6 +150,11 @@ impl TableHolder {
         self.usages.iter().copied()
     }
 
+    /// The usages that it had at a mark.
+    pub(crate) fn usages_at(&self, mark: HolderMark) -> &[(u32, Usage)] {
+        &self.usage_log[..mark.usages]
+    }
+
     fn record_usages(&mut self, granted: &[(u32, Usage)]) {
         self.usage_log.extend(granted.iter().filter(|usage| self.usages.insert(**usage)));
     }
