@@ -77,6 +77,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// For a test that keeps the machine busy and expects no failover: a leader may be silent for three seconds.
+    pub fn slow_elections() -> Options {
+        Options { config: "election_min = '1200ms'\nelection_max = '1800ms'".to_owned(), ..Options::default() }
+    }
+
     fn manager_numbers(&self) -> Vec<usize> {
         (1..=self.managers.unwrap_or(self.instances)).collect()
     }

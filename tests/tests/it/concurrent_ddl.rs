@@ -66,7 +66,7 @@ async fn blocks_on_unrelated_objects_all_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn blocks_that_commit_at_the_same_moment_need_no_retry() {
-    let grid = Grid::start().await;
+    let grid = Grid::start_with(Options::slow_elections()).await;
     let mut clients = JoinSet::new();
     for client in 0..6 {
         let mut session = grid.session(1 + client % 3);

@@ -57,7 +57,7 @@ async fn assert_large_rows(grid: &Grid, gateway: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_survive_a_kill_a_redistribution_a_restore_and_an_export() {
-    let (mut grid, folder) = (Grid::start().await, tempfile::tempdir().unwrap());
+    let (mut grid, folder) = (Grid::start_with(Options::slow_elections()).await, tempfile::tempdir().unwrap());
     std::fs::create_dir(folder.path().join("backup")).unwrap();
     let (mut session, folder) = (grid.session(1), folder.path().display());
     session.batch(SCHEMA).await.unwrap();
