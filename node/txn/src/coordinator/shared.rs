@@ -223,9 +223,19 @@ impl Shared {
         let unavailable = TxnError::Unavailable { set: link.set };
         let mut backoff = Backoff::new();
         let mut failing: Option<Instant> = None;
+        let takes_locks = matches!(
+            operation,
+            Operation::Lock { .. }
+                | Operation::LockShared { .. }
+                | Operation::LockRows(_)
+                | Operation::LockKeys(_)
+                | Operation::Recheck(_)
+        );
         loop {
             let asked = Instant::now();
             let response = match self.call(link, operation.clone()).await {
+                // A deposed leader's lock is unknown to its successor, where the transaction's tenure may have begun.
+                Ok(response) if takes_locks && response.result.is_ok() && response.term < link.term() => None,
                 Ok(response) => Some(response.result),
                 Err(CallError::Unavailable(_)) => return Err(unavailable),
                 Err(CallError::NotSent(_)) => {

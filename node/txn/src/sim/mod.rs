@@ -79,6 +79,12 @@ fn random_grids_are_strictly_serializable() {
     assert!(committed > refused + unknown, "a simulation in which little happens proves little");
 }
 
+/// In this run a guard is granted by a leader, and the next lock by its deposed predecessor.
+#[test]
+fn a_lock_from_a_deposed_leader_is_requested_again() {
+    assert_eq!(run(6744, &Broken::default(), None).map(drop), Ok(()));
+}
+
 #[test]
 fn a_seed_leads_to_the_same_history_every_time() {
     let story = |seed| {
