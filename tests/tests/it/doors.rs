@@ -220,8 +220,9 @@ fn variants(source: &'static str, name: &str) -> impl Iterator<Item = &'static s
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_without_privileges_reads_and_changes_nothing() {
     /// They concern the session alone; or, as in PostgreSQL, are for everybody.
-    const HARMLESS: &str = "SetConstraints Begin Commit Rollback Savepoint Release RollbackTo SetTransaction Reset Show Prepare \
-        Deallocate Fetch CloseCursor Discard Vacuum Analyze Hint CreateEpoch Call Do Listen Unlisten Notify";
+    const HARMLESS: &str = "SetConstraints Begin Commit Rollback Savepoint Release RollbackTo SetTransaction Reset Show \
+        Prepare Deallocate Fetch CloseCursor Discard Vacuum Analyze Hint CreateEpoch Call Do Listen Unlisten Notify \
+        SetSnapshot";
     const REFUSED: &[(&str, &str)] = &[
         ("Query", "SELECT count(*) FROM t"),
         ("Query", "SELECT 1 WHERE EXISTS (SELECT FROM t a JOIN t b USING (id))"),

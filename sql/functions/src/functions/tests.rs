@@ -238,7 +238,8 @@ fn dates_and_intervals_add_up() {
         '2024-07-01 12:00+00'::timestamptz ; AT TIME ZONE ; 'nowhere' ; ERROR 22023
         '5874897-12-31'::date ; + ; 1 ; ERROR 22008
         'infinity'::date ; + ; 1 ; infinity
-        'infinity'::timestamp ; - ; '2024-01-01'::timestamp ; ERROR 22008
+        'infinity'::timestamp ; - ; '2024-01-01'::timestamp ; infinity
+        'infinity'::timestamp ; - ; 'infinity'::timestamp ; ERROR 22008
     ",
     );
 }
