@@ -55,6 +55,12 @@ async fn outcome(session: Arc<Mutex<Session>>, sql: String) -> String {
     if rows.concat().is_empty() { if rows.is_empty() { shown } else { "ok".to_owned() } } else { rows.join(" ") }
 }
 
+/// A NOWAIT request shows its blockers for the moment in which it asks the other gateways. One that really waits fails
+/// the test after `STEP_MAX`.
+fn may_wait(sql: &str) -> bool {
+    !sql.ends_with("NOWAIT")
+}
+
 async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<String> {
     let mut referee = gateways.session(0);
     referee.batch(SETUP).await.unwrap();
@@ -83,8 +89,8 @@ async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<
                 if let Ok(ended) = tokio::time::timeout(Duration::from_millis(5), running).await {
                     outcomes[*step] += &ended.unwrap();
                     player.running = None;
-                } else if referee.value(&format!("SELECT pg_blocking_pids({})", player.process_id)).await.unwrap()
-                    != "{}"
+                } else if may_wait(steps[*step].1)
+                    && referee.value(&format!("SELECT pg_blocking_pids({})", player.process_id)).await.unwrap() != "{}"
                 {
                     "waits, ".clone_into(&mut outcomes[*step]);
                     break;
