@@ -100,6 +100,20 @@ groups:
         annotations:
           summary: "A prepared transaction of database {{ $labels.database }} has been in doubt for over a minute"
           next: "quorate-admin xactList {{ $labels.database }}"
+      - alert: QuorateSlotLagging
+        expr: quorate_replication_slot_retained_bytes > quorate_replication_slot_limit_bytes / 2
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Slot {{ $labels.slot }} of database {{ $labels.database }} retains half of max_slot_wal_keep_size"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
+      - alert: QuorateSlotLost
+        expr: quorate_replication_slot_lost == 1
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "Slot {{ $labels.slot }} of database {{ $labels.database }} is lost, and its consumer gets no changes"
+          next: "quorate-admin dbStatus {{ $labels.database }}"
       - alert: QuorateDatabaseWarning
         expr: max by (database) (quorate_database_warnings) > 0
         for: 15m

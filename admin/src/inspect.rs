@@ -151,7 +151,7 @@ pub fn details(reply: &pb::DbDetailsReply, zone: Zone) -> String {
 }
 
 /// Bytes in the unit that leaves at least two digits.
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
     match units.into_iter().find(|(shift, _)| bytes >> shift >= 10) {
         Some((shift, unit)) => format!("{} {unit}", bytes >> shift),

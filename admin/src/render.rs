@@ -13,6 +13,9 @@ pub fn database(status: &pb::DatabaseStatus, sections: SectionArgs, zone: Zone) 
     parts[0].extend(status.warnings.iter().map(|warning| format!("  Warning: {warning}\n")));
     if sections.summary {
         parts.push(summary(status, zone) + &status.durability.map(|is| durability(is, zone)).unwrap_or_default());
+        parts.extend(
+            (!status.replication_slots.is_empty()).then(|| status.replication_slots.iter().map(slot).collect()),
+        );
     }
     if sections.element {
         parts.push(elements(status, zone));
@@ -24,6 +27,12 @@ pub fn database(status: &pb::DatabaseStatus, sections: SectionArgs, zone: Zone) 
         parts.push(data_space_groups(status, zone));
     }
     parts.join("\n")
+}
+
+fn slot(slot: &pb::ReplicationSlot) -> String {
+    let (usage, size) = (if slot.active { "active" } else { "inactive" }, crate::inspect::size(slot.retained_bytes));
+    let state = if slot.lost { "lost".to_owned() } else { format!("{usage}, {size} behind") };
+    format!("Replication slot {}: {state}\n", slot.name)
 }
 
 fn verdict(of: &str, text: &str, next_steps: &[String]) -> String {

@@ -116,6 +116,16 @@ metrics! {
             "Number of warnings that dbStatus shows for the database, such as a failed or overdue backup. \
              Absent while management is unavailable.";
     }
+    "Replication slots, from the leader of each database's first replica set" {
+        SLOT_RETAINED: gauge quorate_replication_slot_retained_bytes(database, slot)
+            "Size of the changes that the slot's consumer has not acknowledged, in bytes.";
+        SLOT_LIMIT: gauge quorate_replication_slot_limit_bytes(database, slot)
+            "The max_slot_wal_keep_size beyond which the slot is lost, in bytes. Absent if there is no limit.";
+        SLOT_ACTIVE: gauge quorate_replication_slot_active(database, slot)
+            "1 if a session uses the slot.";
+        SLOT_LOST: gauge quorate_replication_slot_lost(database, slot)
+            "1 if the slot has been invalidated, so that its consumer must copy the tables again.";
+    }
     "Elements (replicas) on this instance" {
         ELEMENT_LEADER: gauge quorate_element_leader(database, replica_set, element)
             "1 if the element is the leader of its replica set.";

@@ -6,6 +6,7 @@
 mod advisory;
 mod defaults;
 mod notifications;
+mod replication;
 mod waiting;
 mod watching;
 
@@ -17,6 +18,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 pub use notifications::Notification;
+pub(crate) use replication::require_replication;
 pub use waiting::advisory_waits;
 
 use crate::answer::Notice;
@@ -50,6 +52,7 @@ struct State {
     locks: advisory::Locks,
     outbox: notifications::Outbox,
     listener: Option<notifications::Listener>,
+    slots: replication::SlotUse,
     changes_defaults: bool,
     warnings: Vec<Notice>,
 }
@@ -58,7 +61,7 @@ struct State {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Mark {
     locks: usize,
-    outbox: (usize, usize),
+    outbox: (usize, usize, usize),
 }
 
 impl Coordination {
@@ -174,6 +177,7 @@ impl Coordination {
     pub(crate) fn undo_statement(&self) {
         if let Some(mut state) = self.state_if_used() {
             state.locks.undo_statement();
+            state.slots.undo_statement();
             state.warnings.clear();
         }
     }
@@ -187,6 +191,9 @@ impl Coordination {
         if has_written {
             self.check_locks(&mut *transaction).await?;
             self.send(&outbox, &mut *transaction).await?;
+            if !outbox.messages.is_empty() {
+                self.feed().log_messages(&outbox.messages, &mut *transaction).await?;
+            }
         } else {
             self.check_locks_now_and_then().await?;
         }
@@ -194,6 +201,9 @@ impl Coordination {
         if !has_written {
             // Its snapshot may be one that nothing can be written from.
             self.send_alone(&outbox).await?;
+            if !outbox.messages.is_empty() {
+                self.feed().log_alone(&outbox.messages).await?;
+            }
         }
         self.committed(outbox, listener).await;
         if changes_defaults {

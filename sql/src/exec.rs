@@ -7,6 +7,7 @@
 mod aggregate;
 mod bitmap;
 mod blocking;
+mod change_capture;
 mod children;
 mod collected;
 pub mod context;

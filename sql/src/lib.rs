@@ -20,6 +20,8 @@ pub use quorate_sql_plan::{bind, logical, physical, plan, planner, print, progra
 use quorate_sql_types::{answer, cancel};
 pub use quorate_sql_types::{corrections, error, format, key, keywords, row, types, value};
 
+pub mod replication;
+
 mod coordination;
 pub mod sampling;
 pub mod scratch;

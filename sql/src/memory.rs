@@ -5,6 +5,7 @@
 //! as it would in a grid. Each [`MemoryDatabase`] handle is one gateway with a catalog cache of its own, which is only renewed when a
 //! transaction finds it outdated. Scans come in small pages.
 
+mod changes;
 mod ddl;
 mod gateways;
 mod locks;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use crate::board::{Board, locked as lock};
 use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
+use crate::storage::changes::ChangeLog;
 use crate::storage::{
     Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, LockStrength, Moment, Past, Placement, RangeRows,
     RangeScan, ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceBlocks, StatementOptions,
@@ -195,6 +197,7 @@ impl MemoryDatabase {
             marks: Vec::new(),
             read_mark: None,
             log: Vec::new(),
+            changes: ChangeLog::default(),
             txid: None,
             watched: options.id.clone(),
             isolation: None,
@@ -230,6 +233,18 @@ impl Database for MemoryDatabase {
         let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| moment.is_not_kept())?;
         let (_, catalog) = state.catalogs.iter().rfind(|(at, _)| *at <= snapshot).expect("there is one from the start");
         Ok(Arc::new(MemoryPast { database: self.clone(), epoch, snapshot, catalog: catalog.clone() }))
+    }
+
+    async fn past_after(&self, after: u64) -> Result<Option<Arc<dyn Past>>, Error> {
+        let current = {
+            let state = lock(&self.state);
+            state.epochs.last().filter(|(_, clock)| *clock == state.clock).map(|(epoch, _)| epoch.number)
+        };
+        match current {
+            Some(number) if number <= after => Ok(None),
+            Some(number) => self.past(Moment::Epoch(number)).await.map(Some),
+            None => self.past(Moment::Epoch(self.create_epoch().await?)).await.map(Some),
+        }
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
@@ -312,6 +327,7 @@ struct MemoryTransaction {
     read_mark: Option<WriteMark>,
     /// The keys written while there were marks.
     log: Vec<Bytes>,
+    changes: ChangeLog,
     txid: Option<i64>,
     watched: Option<Arc<AtomicU64>>,
     /// Of its first statement.
@@ -672,6 +688,10 @@ impl Transaction for MemoryTransaction {
         Ok(())
     }
 
+    fn change_log(&mut self) -> &mut ChangeLog {
+        &mut self.changes
+    }
+
     fn new_row_id(&mut self) -> [u8; 16] {
         let mut state = lock(&self.database.state);
         let counter = state.next_row_id;
@@ -698,10 +718,12 @@ impl Transaction for MemoryTransaction {
     fn savepoint(&mut self, number: u64) {
         let (writes, inserts, altered) = (self.writes.clone(), self.inserts.clone(), self.altered.clone());
         self.savepoints.push(Copy { number, log_length: self.log.len(), writes, inserts, altered });
+        self.changes.savepoint(number);
     }
 
     fn release(&mut self, savepoint: u64) {
         self.savepoints.retain(|copy| copy.number < savepoint);
+        self.changes.release(savepoint);
     }
 
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
@@ -711,6 +733,7 @@ impl Transaction for MemoryTransaction {
         self.writes = copy.writes.clone();
         self.inserts = copy.inserts.clone();
         self.altered = copy.altered.clone();
+        self.changes.roll_back_to(savepoint);
         Ok(())
     }
 
@@ -745,7 +768,7 @@ impl Transaction for MemoryTransaction {
     }
 
     fn has_written(&self) -> bool {
-        !self.writes.is_empty() || self.altered.is_some()
+        !self.writes.is_empty() || self.altered.is_some() || !self.changes.is_empty()
     }
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
@@ -776,7 +799,9 @@ impl Transaction for MemoryTransaction {
             for ((set, key), value) in std::mem::take(&mut self.writes) {
                 state.sets[set].entry(key).or_default().push((now, value));
             }
-            if let Some(catalog) = self.final_catalog(&state) {
+            let catalog = self.final_catalog(&state);
+            state.add_record(std::mem::take(&mut self.changes), catalog.as_deref())?;
+            if let Some(catalog) = catalog {
                 *lock(&database.cached) = catalog.clone();
                 state.catalogs.push((now, catalog));
             }

@@ -29,6 +29,7 @@ mod pipeline;
 mod placement;
 mod prepared;
 mod repeat;
+mod replication;
 mod roles;
 mod savepoints;
 mod snapshots;
@@ -53,6 +54,7 @@ pub use api::{CopyFormat, Environment, TransactionStatus};
 pub use pipeline::PipelinedStatement;
 pub use placement::PlacementReviews;
 pub use prepared::Prepared;
+pub use replication::Replicated;
 pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};
 
@@ -403,6 +405,9 @@ impl Session {
             self.roll_back().await;
             self.remembered.coordination.unlock_all();
             self.release_locks().await;
+            if self.remembered.coordination.is_used() {
+                self.remembered.coordination.clean_up_slots(true).await;
+            }
         })
     }
 }

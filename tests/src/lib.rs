@@ -22,6 +22,7 @@ pub mod namespaces;
 pub mod postgres;
 pub mod random_query;
 pub mod released;
+pub mod replication;
 pub mod s3;
 pub mod sql;
 pub mod supervisor;

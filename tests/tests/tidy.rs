@@ -12,6 +12,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-levels", &[], "one table says which feature level each feature needs"),
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-password", &[], "servers and clients must prepare and hash a password alike"),
+    ("quorate-replication", &[], "publishers and consumers must read and write the same messages"),
     ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
     (
         "quorate-raft",
@@ -23,7 +24,11 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &["quorate-levels", "quorate-budget"],
         "transactions know keys and values as bytes: no consensus library, no network, no SQL",
     ),
-    ("quorate-sql-types", &["quorate-budget"], "values and their encodings depend on no other part of SQL"),
+    (
+        "quorate-sql-types",
+        &["quorate-budget", "quorate-replication"],
+        "values and their encodings depend on no other part of SQL",
+    ),
     ("quorate-sql-parse", &["quorate-budget", "quorate-password", "quorate-sql-types"], "the parser has no catalog"),
     (
         "quorate-sql-catalog",
@@ -45,6 +50,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         &[
             "quorate-levels",
             "quorate-budget",
+            "quorate-replication",
             "quorate-sql-types",
             "quorate-sql-parse",
             "quorate-sql-catalog",
@@ -55,7 +61,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-gateway",
-        &["quorate-budget", "quorate-password", "quorate-sql", "quorate-tls"],
+        &["quorate-budget", "quorate-password", "quorate-replication", "quorate-sql", "quorate-tls"],
         "the gateway decodes, calls a session, and encodes; it decides nothing",
     ),
     (
@@ -69,7 +75,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
-    ("quorate-migrate", &["quorate-shell"], "a migration is a client of both databases"),
+    ("quorate-migrate", &["quorate-replication", "quorate-shell"], "a migration is a client of both databases"),
     ("quorate-torture", &["quorate-proto"], "the rig shares no logic with what it judges"),
     ("quorate-export", &[], "it is a SQL client like any other"),
     (
@@ -123,7 +129,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-tests",
-        &["quorate-node", "quorate-proto", "quorate-tls", "quorate-torture"],
+        &["quorate-node", "quorate-proto", "quorate-replication", "quorate-shell", "quorate-tls", "quorate-torture"],
         "the harness looks from outside: programs, configuration, wire",
     ),
 ];

@@ -1,4 +1,4 @@
-//! `--follow`, `--cutover` and `--abort`: a migration whose source stays in use.
+//! `--follow`, `--cutover` and `--abort`: a migration whose source stays in use. `reverse` is the way back.
 //!
 //! ```text
 //! check -> publication, slot -> copy at the slot's snapshot -> apply changes ... -> verify -> pause -> rename
@@ -11,8 +11,8 @@
 mod apply;
 mod batch;
 mod cutover;
-mod pgoutput;
 mod publisher;
+mod reverse;
 mod state;
 
 use quorate_shell::wire::Target;
@@ -23,8 +23,9 @@ use self::apply::{Applier, Stop};
 use self::publisher::Publisher;
 use self::state::State;
 use crate::load::Load;
-use crate::session::identifier;
-use crate::staging::Staging;
+use crate::session::{Session, identifier};
+use crate::source;
+use crate::staging::{self, Staging};
 use crate::{Args, Checked, EXIT_REFUSED, Error, dump, interruptible, say};
 
 /// The servers and names of one migration.
@@ -32,8 +33,31 @@ struct Migration<'a> {
     args: &'a Args,
     from: &'a Target,
     staging: &'a Staging,
-    /// The name of the following database.
+    /// The name of the grid's database.
     database: String,
+    /// Changes go from the grid to PostgreSQL.
+    is_reversed: bool,
+}
+
+impl Migration<'_> {
+    /// The server that the changes come from, and its name in errors.
+    fn publisher(&self) -> (&Target, &'static str) {
+        if self.is_reversed { (self.staging.target(), staging::SIDE) } else { (self.from, source::SIDE) }
+    }
+
+    /// A session with durable commits in the database that the changes are applied to.
+    async fn connect_to_apply(&self) -> Result<Session, Error> {
+        if self.is_reversed {
+            let mut session = reverse::connect(self.from).await?;
+            return if State::exists(&mut session).await? { Ok(session) } else { Err(Error::TakenOver) };
+        }
+        // A cutover has renamed the database, or an abort has dropped it.
+        if !self.staging.databases().await?.contains(&self.database) {
+            return Err(Error::TakenOver);
+        }
+        let mut session = self.staging.connect_to_write(&self.database).await?;
+        session.query("SET durable_commit = on").await.map(|_| session)
+    }
 }
 
 /// Runs `--follow`, `--cutover`, both in this order, or `--abort`. Returns the exit code.
@@ -59,8 +83,17 @@ fn warn_of_slot(slot: &str) {
 async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
     let (database, name) = (staging.following_name(), staging.target().database.clone());
     let databases = staging.databases().await?;
-    if !databases.contains(&database) {
-        if databases.contains(&name) && cutover::finish_if_renamed(from, staging).await? {
+    let (goes_back, has_copy) = (args.reverse || args.cutback, databases.contains(&database));
+    if goes_back && !args.cutover && (has_copy || !databases.contains(&name)) {
+        return Err(Error::Invalid(format!(
+            "{name:?} has not been cut over; keep a way back with --cutover --reverse"
+        )));
+    }
+    if !has_copy {
+        let has_finished = databases.contains(&name) && cutover::finish_if_renamed(from, staging).await?;
+        if goes_back && databases.contains(&name) {
+            return reverse::run(args, from, staging).await.map(|()| 0);
+        } else if has_finished {
             return Ok(0);
         } else if args.abort {
             let mut guard = Publisher::connect(from, publisher::slot_name(from, staging.target())).await?;
@@ -88,22 +121,26 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
     let run = state::take_over(&mut target).await?;
     cutover::reopen(&mut guard, &mut target).await?;
     target.close().await;
+    let migration = Migration { args, from, staging, database, is_reversed: false };
+    reverse::remove_unused(&migration, &mut guard).await?;
     if args.abort {
         return abort(guard, staging).await;
     }
-    let migration = Migration { args, from, staging, database };
     let applier = Applier::new(&migration, &state, run);
     if args.cutover {
         cutover::run(&migration, &state, applier, guard).await?;
+        if args.reverse {
+            reverse::run(args, from, staging).await?;
+        }
     } else {
         guard.close().await;
+        say("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
         follow(applier).await?;
     }
     Ok(0)
 }
 
 async fn follow(mut applier: Applier<'_>) -> Result<(), Error> {
-    say("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
     match interruptible(applier.run(Stop::Never)).await {
         Err(Error::TakenOver) => {
             say("Another run has taken over, or the copy was renamed or dropped.");
@@ -149,7 +186,7 @@ async fn copy_at_slot(
     let mut publisher = Publisher::connect(from, slot.to_owned()).await?;
     publisher.remove().await?;
     publisher.publish(&tables).await?;
-    let snapshot = publisher::export_snapshot(from, Some(slot)).await?;
+    let snapshot = publisher::export_snapshot(from, source::SIDE, Some(slot)).await?;
     let mut source = crate::open_source(args, from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
     let state = State::read(args, &plan, &entries, &mut source, &mut publisher).await?;

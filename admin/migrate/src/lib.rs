@@ -3,7 +3,8 @@
 //! 1. `source` opens one read-only snapshot, and `dump` turns pg_dump's output for it into statements.
 //! 2. `check` tries them all in a scratch database, so a refusal comes before any row is copied.
 //! 3. `load` fills a `staging` database, which gets the requested name last. `rows` copies and verifies each table.
-//! 4. With `--follow`, `follow` then applies the source's later changes until a cutover.
+//! 4. With `--follow`, `follow` then applies the source's later changes until a cutover, and with `--reverse` the
+//!    grid's changes after it.
 //!
 //! Invariants: only `follow` changes the source. A database with the requested name is complete. No password appears
 //! in a message or on a command line.
@@ -60,6 +61,13 @@ pub struct Args {
     /// Give up a migration with --follow: remove its copy, and its replication slot and publication in the source
     #[arg(long, conflicts_with_all = ["check", "follow", "cutover"])]
     pub abort: bool,
+    /// With --cutover: keep a way back, by applying the grid's changes to PostgreSQL from then on. Alone: resume that.
+    /// With --abort: give up the way back
+    #[arg(long, conflicts_with = "check")]
+    pub reverse: bool,
+    /// Return to PostgreSQL after --reverse: verify it, close the grid's database to writers, and reopen PostgreSQL's
+    #[arg(long, conflicts_with_all = ["check", "follow", "cutover", "abort", "reverse"])]
+    pub cutback: bool,
     /// Do not scan the source's tables for rows that Quorate would refuse
     #[arg(long)]
     pub no_row_check: bool,
@@ -95,7 +103,10 @@ enum Error {
     /// The message states the cause and the remedy.
     #[error("{0}")]
     Invalid(String),
-    /// The same, for a server that may come back.
+    /// The copy can no longer be brought up to date.
+    #[error("{0}; start over with --abort and --follow")]
+    Diverged(String),
+    /// As `Invalid`, for a server that may come back.
     #[error("{0}")]
     Unreachable(String),
     #[error("{side}: {failure}")]
@@ -106,6 +117,12 @@ enum Error {
     TakenOver,
     #[error("{object}: {cause}")]
     Object { object: String, cause: Box<Error> },
+}
+
+impl From<quorate_replication::Malformed> for Error {
+    fn from(error: quorate_replication::Malformed) -> Error {
+        Error::Invalid(format!("received a {error}"))
+    }
 }
 
 impl Error {
@@ -140,7 +157,8 @@ pub async fn run(args: Args) -> u8 {
     let outcome = match endpoints(&args) {
         Ok((from, to)) => {
             let mut staging = Staging::new(to);
-            let outcome = if (args.follow && !args.check) || args.cutover || args.abort {
+            let outcome = if (args.follow && !args.check) || args.cutover || args.abort || args.reverse || args.cutback
+            {
                 Box::pin(follow::run(&args, &from, &mut staging)).await
             } else {
                 interruptible(migrate(&args, &from, &mut staging)).await

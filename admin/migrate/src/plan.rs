@@ -149,7 +149,7 @@ impl Plan {
                 let mut dependencies = entry.dependencies.clone();
                 dependencies.extend((!is_first).then_some(entry.id));
                 let creates = is_first.then_some(entry.id);
-                // A replica identity affects no result, and `--follow` needs one for a table without a key.
+                // A replica identity affects no result, and a grid whose upgrade is not finalized refuses it.
                 let is_optional = !is_first && sql.starts_with("ALTER TABLE ") && sql.contains(" REPLICA IDENTITY ");
                 plan.steps.push(Step {
                     label,

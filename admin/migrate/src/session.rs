@@ -134,8 +134,13 @@ impl Session {
         self.rows(sql).await?.pop().ok_or_else(|| self.unexpected(sql))
     }
 
+    /// The error for a connection that can no longer be used.
+    pub(crate) fn broken(&self, why: &str) -> Error {
+        self.lost(Failure::Lost(why.to_owned()))
+    }
+
     fn unexpected(&self, sql: &str) -> Error {
-        self.lost(Failure::Lost(format!("unexpected result of {sql}")))
+        self.broken(&format!("unexpected result of {sql}"))
     }
 }
 

@@ -213,7 +213,7 @@ fn verify_locked(locked: &[[String; 2]], in_snapshot: &[[String; 2]]) -> Result<
     }
 }
 
-async fn read_tables(session: &mut Session) -> Result<Vec<Table>, Error> {
+pub(crate) async fn read_tables(session: &mut Session) -> Result<Vec<Table>, Error> {
     // `attgenerated` exists from version 12.
     let query = format!(
         "SELECT c.oid, name, reltuples::int8, row_security_active(c.oid), quote_ident(attname),

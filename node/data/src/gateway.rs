@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod creation;
 mod distribution;
 mod dropped;
+mod feed;
 mod indexes;
 mod open;
 mod outdated;

@@ -6,6 +6,7 @@
 mod backfill;
 mod bulk_writes;
 mod catalog_rows;
+mod changes;
 mod ddl;
 mod foreign_keys;
 mod id_set;
@@ -30,6 +31,7 @@ use quorate_levels::Feature;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::TableLock;
+use quorate_sql::storage::changes::{ChangeLog, append_ddl};
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
     DetachedView, Durability, ExcludedReaders, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows,
@@ -111,6 +113,7 @@ pub struct SessionTransaction {
     read_mark: Option<WriteMark>,
     scans: scan::OpenScans,
     bulk_writes: BulkWrites,
+    changes: ChangeLog,
     age: u64,
 }
 
@@ -182,6 +185,7 @@ impl SessionTransaction {
             read_mark: None,
             scans: scan::OpenScans::default(),
             bulk_writes: BulkWrites::default(),
+            changes: ChangeLog::default(),
             age,
         }
     }
@@ -401,7 +405,9 @@ impl Transaction for SessionTransaction {
     }
 
     async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        self.alter(new).await
+        let old = self.own_catalog();
+        self.alter(new.clone()).await?;
+        append_ddl(self, &old, &new).await
     }
 
     async fn new_storage_id(&mut self) -> Result<u32, Error> {
@@ -599,6 +605,10 @@ impl Transaction for SessionTransaction {
         }
     }
 
+    fn change_log(&mut self) -> &mut ChangeLog {
+        &mut self.changes
+    }
+
     fn can_backfill(&self, table: &Table) -> bool {
         self.has_plain_routing(table)
     }
@@ -625,10 +635,8 @@ impl Transaction for SessionTransaction {
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
-        if self.txn.is_past() {
-            return Err(Error::read_only("txid_current()"));
-        }
-        if !self.recorded {
+        // At a historical snapshot nothing can be committed, so there is no outcome to record.
+        if !self.recorded && !self.txn.is_past() {
             self.relies_on_map().await?;
             if let Err(error) = Box::pin(self.database.note_losses(&self.known)).await {
                 tracing::debug!(database = self.database.name, %error, "cannot record the loss of a replica set yet; \
@@ -644,15 +652,18 @@ impl Transaction for SessionTransaction {
         let altered = self.altered.clone().map(|altered| (self.known.catalog.clone(), altered));
         self.savepoints.push(Savepoint { number, altered, locks: self.mark_locks() });
         self.txn.savepoint(number);
+        self.changes.savepoint(number);
     }
 
     fn release(&mut self, savepoint: u64) {
         self.savepoints.truncate(self.savepoints.partition_point(|made| made.number < savepoint));
         self.txn.release(savepoint);
+        self.changes.release(savepoint);
     }
 
     async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
         self.txn.roll_back_to(savepoint).map_err(self.fail())?;
+        self.changes.roll_back_to(savepoint);
         self.savepoints.truncate(self.savepoints.partition_point(|made| made.number <= savepoint));
         // Compared catalog rows stay compared: they were read, and are validated at commit.
         self.altered = match self.savepoints.last().and_then(|made| made.altered.clone()) {
@@ -716,7 +727,7 @@ impl Transaction for SessionTransaction {
     }
 
     fn has_written(&self) -> bool {
-        self.txn.has_written() || self.altered.is_some()
+        self.txn.has_written() || self.altered.is_some() || !self.changes.is_empty()
     }
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
@@ -725,6 +736,9 @@ impl Transaction for SessionTransaction {
             return Err(Durability::refusal("COMMIT"));
         }
         self.end_last_statement();
+        if self.altered.is_none() && !self.changes.is_empty() {
+            Box::pin(self.write_record()).await?;
+        }
         self.compare_pending().await?;
         if self.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
             Box::pin(self.end_optimism()).await?;

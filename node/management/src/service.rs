@@ -33,5 +33,5 @@ mod versions;
 pub use admin::{ACTIVE_TIMEOUT, AdminService};
 pub use caller::{AccessLevel, Caller};
 pub use guard::Guarded;
-pub use live::{LiveView, SILENT, Unreachable};
+pub use live::{LiveView, SILENT, SlotReport, Unreachable};
 pub use port::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};

@@ -12,6 +12,7 @@ use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
 use quorate_levels::FeatureLevel;
 use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::{DatabaseDirectory, DesiredState};
+use quorate_management::service::SlotReport;
 use quorate_management::{DatabaseNumber, DisconnectMode};
 use quorate_raft::peers::{Identity, Peers, Service};
 use quorate_sql::databases::{DatabaseInfo, Locale};
@@ -153,6 +154,13 @@ impl KnownDatabases {
     pub fn attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
         let state = self.state.read();
         state.by_name.values().filter_map(|known| Some((known.number, known.database.last_attempt()?))).collect()
+    }
+
+    /// The replication slots that this instance maintains, with the number and name of their database.
+    pub fn slots(&self) -> Vec<(DatabaseNumber, String, Vec<SlotReport>)> {
+        let state = self.state.read();
+        let all = state.by_name.iter().map(|(name, known)| (known.number, name, known.database.slots()));
+        all.filter(|(.., slots)| !slots.is_empty()).map(|(number, name, slots)| (number, name.clone(), slots)).collect()
     }
 
     /// The sessions of a database.

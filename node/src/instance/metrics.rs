@@ -8,13 +8,14 @@ use quorate_files::bytes_of;
 use quorate_gateway::Gateway;
 use quorate_gateway::metrics::BOUNDS;
 use quorate_management::planning::desired_state::Goal;
-use quorate_management::service::{LiveView, status};
+use quorate_management::service::{LiveView, SlotReport, status};
 use quorate_management::{Instance, Status, Target};
 use quorate_proto::admin::{DatabaseStatus, ElementDetails};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
 
 use super::Running;
+use super::databases::KnownDatabases;
 use super::directory::DataDirectory;
 use super::presence::{Phase, Probed};
 use crate::management::founding::Founding;
@@ -24,6 +25,7 @@ use crate::metrics::{self, Metric};
 pub(super) struct Observed {
     pub running: watch::Receiver<Option<Arc<Running>>>,
     pub gateway: Arc<Gateway>,
+    pub databases: Arc<KnownDatabases>,
     pub directory: Arc<DataDirectory>,
     pub credentials: Option<Arc<Credentials>>,
     pub scratch: Arc<quorate_sql::scratch::Scratch>,
@@ -132,6 +134,7 @@ impl Observed {
         self.of_sessions(&mut text);
         self.of_elements(&mut text);
         self.of_grid(&mut text);
+        self.of_slots(&mut text);
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
         text.gauge(metrics::SPILLED, Some(self.scratch.spilled()));
@@ -226,6 +229,23 @@ impl Observed {
             it.elements.iter().filter(|element| element.replica_set != 0 && element.status.ends_with("failed")).count()
         });
         each(metrics::DATABASE_WARNINGS, |it| it.warnings.len());
+    }
+
+    fn of_slots(&self, text: &mut Text) {
+        let mut all = Vec::new();
+        for (_, database, slots) in self.databases.slots() {
+            // Names of slots have nothing that needs escaping.
+            all.extend(
+                slots.into_iter().map(|slot| (format!("{{database=\"{database}\",slot=\"{}\"}}", slot.name), slot)),
+            );
+        }
+        let mut each = |metric, value: fn(&SlotReport) -> Option<u64>| {
+            text.family(metric, all.iter().filter_map(|(labels, slot)| Some((labels.clone(), value(slot)?))));
+        };
+        each(metrics::SLOT_RETAINED, |slot| Some(slot.retained_bytes));
+        each(metrics::SLOT_LIMIT, |slot| slot.bytes_max);
+        each(metrics::SLOT_ACTIVE, |slot| Some(slot.is_active.into()));
+        each(metrics::SLOT_LOST, |slot| Some(slot.loss.is_some().into()));
     }
 
     fn of_elements(&self, text: &mut Text) {

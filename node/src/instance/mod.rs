@@ -297,6 +297,7 @@ impl Instance {
         let observed = metrics::Observed {
             running: self.running.subscribe(),
             gateway: gateway.clone(),
+            databases: self.databases.clone(),
             scratch,
             directory: self.directory.clone(),
             credentials: self.credentials.clone(),

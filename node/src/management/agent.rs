@@ -169,6 +169,9 @@ pub struct Report {
     /// What came of its last epochs, where the durability is not 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<(DatabaseNumber, quorate_management::model::durability::Attempt)>,
+    /// The replication slots of the databases whose first set it leads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slots: Vec<(DatabaseNumber, Vec<quorate_management::service::SlotReport>)>,
     /// Where it is, if its orders say otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<Location>,
@@ -326,6 +329,7 @@ impl Agent {
             moves: self.elements.moved(),
             outrun: self.elements.outrun(),
             attempts: self.databases.attempts(),
+            slots: self.databases.slots().into_iter().map(|(number, _, slots)| (number, slots)).collect(),
             certificate_ends_ms: self.credentials.as_ref().map(|credentials| credentials.ends() * 1000),
             key: self.credentials.as_ref().map(|credentials| credentials.subject().key),
             certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.notes()).collect(),

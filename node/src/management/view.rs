@@ -72,6 +72,11 @@ pub fn view(
             .flat_map(|(instance, heard)| heard.report.attempts.iter().map(move |attempt| (instance, attempt)))
             .filter_map(|(instance, (database, attempt))| (!attempt.is_made).then_some((*database, *instance)))
             .collect(),
+        slots: heard
+            .values()
+            .filter(|heard| heard.at.elapsed() < SILENCE_MAX)
+            .flat_map(|heard| heard.report.slots.clone())
+            .collect(),
         outrun: heard
             .values()
             .filter(|heard| heard.at.elapsed() < SILENCE_MAX)

@@ -19,6 +19,7 @@ use crate::clock::Timestamp;
 use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
+use crate::protocol::stamped::stamp;
 use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended, is_system_key};
 use crate::store::kv::{Batch, Family, Put};
 use crate::store::ledger::Listed;
@@ -522,7 +523,8 @@ impl<'a> Applier<'a> {
     }
 
     /// Installs the writes of one transaction, and gives their keys.
-    fn install_all(&mut self, writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, Fatal> {
+    fn install_all(&mut self, mut writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, Fatal> {
+        writes.iter_mut().for_each(|write| stamp(&mut write.key, head.commit));
         self.rows.reserve(writes.len());
         if !self.install_sorted(&writes, head)? {
             for LoggedWrite { key, value } in &writes {

@@ -108,6 +108,8 @@ pub enum Question {
     Traces,
     /// The sums of statements, with their requests. Needs feature level 4.
     StatementsWithRequests,
+    /// Whether a session exists. Needs feature level 4.
+    IsPresent(Token),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -330,6 +332,7 @@ impl Board {
             Question::Holds(token, lock) => {
                 said(self.member(token).is_some_and(|member| member.posted().claims.contains_key(&lock)))
             }
+            Question::IsPresent(token) => said(self.member(token).is_some()),
             Question::AwaitRelease(token, lock) => {
                 let released = self.member(token).and_then(|member| member.watch(lock));
                 if let Some(released) = released {

@@ -25,6 +25,7 @@ mod partition;
 mod pinned;
 mod policy;
 pub mod predefined_roles;
+mod publication;
 mod roles;
 mod routine;
 mod schema;
@@ -62,6 +63,7 @@ pub use outdated::{OutdatedKind, OutdatedObject};
 pub use partition::{BoundValue, Partition, PartitionKey, PartitionParent, Partitioning, range_end};
 pub use pinned::{PinnedColumn, PinnedLiteral, PinnedName, PinnedNames};
 pub use policy::{Policy, PolicyCondition};
+pub use publication::{Membership, Publication, PublishedActions, PublishedAs};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
 pub use roles::{denied, no_role};
 pub use routine::{
@@ -79,7 +81,7 @@ pub use view::{Updatability, View, WritableEvents};
 
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{Generated, RelationKind};
+use crate::parse::ddl::{Generated, RelationKind, ReplicaIdentity};
 use crate::parse::stored;
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -112,6 +114,8 @@ pub struct Catalog {
     routines: RedBlackTreeMapSync<(u32, String, u32), ()>,
     /// The ids of the installed extensions.
     extensions: RedBlackTreeMapSync<String, u32>,
+    /// The ids of the publications.
+    publications: RedBlackTreeMapSync<String, u32>,
     /// The table of each constraint, by schema, name and id.
     constraints: RedBlackTreeMapSync<(u32, String, u32), u32>,
     /// The table of each index, constraint, trigger and policy, by OID.
@@ -204,6 +208,15 @@ pub struct Table {
     /// The names that were given to NOT NULL constraints, by the ids of their columns.
     #[serde(skip)]
     pub not_null_names: std::collections::BTreeMap<u32, String>,
+    /// The index, if one is named, may have been dropped since.
+    #[serde(skip)]
+    pub replica_identity: ReplicaIdentity<u32>,
+    /// The publications that name it.
+    #[serde(skip)]
+    pub memberships: Vec<Membership>,
+    /// Its writers log their changes. Writers validate this flag, while only DDL reads the database's.
+    #[serde(skip)]
+    pub is_captured: bool,
 }
 
 /// A primary key.

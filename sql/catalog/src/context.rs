@@ -14,6 +14,7 @@ use crate::corrections::Semantics;
 use crate::databases::{Ctype, DatabaseInfo, Stemmers};
 use crate::error::Error;
 use crate::format::FormatSettings;
+use crate::replication::ReplicationCall;
 use crate::settings::DEFAULT_SEARCH_PATH;
 use crate::types::Type;
 use crate::value::Value;
@@ -234,6 +235,13 @@ pub trait EvalContext: Send + Sync {
     /// # Errors
     /// 55P03, those of transactions, and 0A000 unless the caller is awaited.
     fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
+        Err(Error::internal(format!("{call:?} outside a session")))
+    }
+    /// Calls about logical replication. The rows are those of the function; there are none while it is waiting.
+    ///
+    /// # Errors
+    /// 42501, 42704, 55000, 55006, those of transactions, and 0A000 unless the caller is awaited.
+    fn call_replication(&self, call: ReplicationCall) -> Result<Vec<crate::value::Row>, Error> {
         Err(Error::internal(format!("{call:?} outside a session")))
     }
     /// A stored expression over a table as PostgreSQL prints it; `ty` is that of the column which it fills.

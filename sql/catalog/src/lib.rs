@@ -12,6 +12,7 @@ pub mod collation;
 
 pub mod databases;
 pub mod name_pattern;
+pub mod replication;
 pub mod statistics;
 
 pub mod catalog;

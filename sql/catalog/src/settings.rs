@@ -131,6 +131,16 @@ impl View {
         known.chain(own.map(|(name, value)| (name.clone(), value.clone(), String::new()))).collect()
     }
 
+    /// `max_slot_wal_keep_size` in bytes; `None` for no limit.
+    pub fn slot_bytes_max(&self) -> Option<u64> {
+        u64::try_from(units::megabytes(&self.get("max_slot_wal_keep_size")?)?).ok().map(|size| size << 20)
+    }
+
+    /// `wal_sender_timeout`; `None` for no limit.
+    pub fn sender_timeout(&self) -> Option<Duration> {
+        units::milliseconds(&self.get("wal_sender_timeout")?).filter(|time| *time > 0).map(Duration::from_millis)
+    }
+
     /// How values are read and printed.
     pub fn format(&self) -> &FormatSettings {
         &self.0.format
@@ -668,6 +678,7 @@ impl Values {
             })?)
             .to_owned(),
             Kind::Int(least, most) => within(value.trim().parse().map_err(|_| invalid())?, least, most)?,
+            Kind::Megabytes => units::print_megabytes(units::megabytes(value).ok_or_else(invalid)?),
             Kind::Kilobytes => {
                 let hint = "Valid units for this parameter are \"B\", \"kB\", \"MB\", \"GB\", and \"TB\".";
                 within(kilobytes(value).ok_or_else(|| invalid().with_hint(hint))?, 0, i32::MAX.into())?

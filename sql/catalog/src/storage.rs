@@ -4,6 +4,7 @@
 //! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
 
 mod blocks;
+pub mod changes;
 pub mod databases;
 mod extents;
 mod gateways;
@@ -211,6 +212,19 @@ pub trait Database: Send + Sync {
     async fn epochs(&self) -> Result<Vec<Epoch>, Error>;
     /// The database as it was; [`Moment::is_not_kept`] if that is no longer known.
     async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error>;
+    /// The database at a recent epoch with a number above `after`. `None` if nothing was written since that epoch.
+    async fn past_after(&self, after: u64) -> Result<Option<Arc<dyn Past>>, Error> {
+        let _ = after;
+        self.past(Moment::Epoch(self.create_epoch().await?)).await.map(Some)
+    }
+    /// Differs between two catalogs if rows were lost or replaced between them without change records.
+    ///
+    /// # Errors
+    /// 40001 if this gateway has yet to hear what has happened to a replica set.
+    fn history_id(&self, catalog: &Catalog) -> Result<u64, Error> {
+        let _ = catalog;
+        Ok(0)
+    }
     /// This gateway and the others.
     fn gateways(&self) -> &dyn Gateways;
     /// 0A000 while an instance of the grid may not know a feature that came with the weaker isolation levels.
@@ -479,6 +493,8 @@ pub trait Transaction: Send {
     /// transaction itself wrote it, else on commit or by a later `put`, which then reports another row than its own. Above
     /// `transaction_memory` what is buffered goes to the replica sets ahead of the commit, and this waits for it.
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;
+    /// The entries that the commit will write as its change record. Savepoints apply to them as to writes.
+    fn change_log(&mut self) -> &mut changes::ChangeLog;
     /// Whether [`Self::backfill`] can write entries of this table's indexes.
     fn can_backfill(&self, table: &Table) -> bool {
         let _ = table;

@@ -49,6 +49,7 @@ mod records;
 mod reg;
 mod regexp;
 mod registry;
+mod replication;
 mod routines;
 mod row_versions;
 mod sequences;
@@ -100,6 +101,7 @@ pub use registry::{
     Argument, Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
     choose_routine, listed, overloads, procedure_by_oid, undefined_function,
 };
+pub use replication::changes_replication;
 pub use routines::{parameter_default, routine_signature, standard_body, trigger_action};
 pub use row_versions::{key_of_address, row_address, written_xmin, xmin_of_address};
 pub use system::{format_type, quote_literal};

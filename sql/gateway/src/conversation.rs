@@ -60,9 +60,11 @@ pub struct Conversation {
     pub(crate) portals: Portals,
     /// The number of coming statements that [`Conversation::look_ahead`] has returned already.
     pub(crate) looked_ahead: usize,
-    member: Arc<Member>,
+    pub(crate) member: Arc<Member>,
     metrics: Arc<Metrics>,
     pace: Arc<Pace>,
+    /// Simple queries may be replication commands.
+    replicates: bool,
     /// An error was sent: skip to the next Sync.
     skipping: bool,
     /// ReadyForQuery was the last that the client was told: it is its turn.
@@ -79,6 +81,7 @@ impl Conversation {
         member: Arc<Member>,
         metrics: Arc<Metrics>,
         pace: Arc<Pace>,
+        replicates: bool,
     ) -> Conversation {
         io.flush_wanted = true;
         Conversation {
@@ -89,6 +92,7 @@ impl Conversation {
             member,
             metrics,
             pace,
+            replicates,
             skipping: false,
             idle: true,
             has_queried: false,
@@ -321,6 +325,9 @@ impl Conversation {
     async fn simple_query(&mut self, body: &Bytes) -> Result<(), Trouble> {
         let body = message::in_utf8(body, 1, self.charset())?;
         let sql = message::decode_text(&body)?;
+        if self.replicates && Box::pin(self.replication_command(sql)).await? {
+            return Ok(());
+        }
         let mut script = self.session.script(sql)?;
         loop {
             // Not for all statements at once: one of them may end the transaction that the portals belong to, or take it out of its failure.

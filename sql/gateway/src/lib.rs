@@ -14,7 +14,7 @@
 //! end of the instance is a FATAL ErrorResponse and the connection closes; a client that leaves takes its open transaction with it. One task runs
 //! one session, so a panic in it ends that session only.
 //!
-//! Left out: the replication and function-call protocols, binary COPY, other passwords than SCRAM.
+//! Left out: physical replication, the function-call protocol, binary COPY, other passwords than SCRAM.
 
 use crate::authentication::Proof;
 use std::collections::HashSet;
@@ -51,6 +51,7 @@ mod openings;
 mod operators;
 mod pipeline;
 pub mod registry;
+mod replication;
 pub mod reply;
 mod scram;
 pub mod startup;
@@ -357,17 +358,21 @@ impl Gateway {
         let member =
             ticket.as_ref().map_or_else(|_| Arc::new(Member::new(String::new())), |ticket| ticket.member.clone());
         let mut io = Io::new((socket, encryption), member.clone(), client.input, self.config.message_bytes_max);
+        let replicates = parameters.replicates;
         let session = match &ticket {
             Ok(ticket) => self.session(parameters, proved, ticket).await,
             Err(error) => Err(error.clone()),
         };
+        let session = session.and_then(|it| if replicates { it.0.admit_replication().map(|()| it) } else { Ok(it) });
         match session {
             Ok((mut session, greeting)) => {
                 io.output.extend_from_slice(&greeting);
                 let port = endpoints.map_or(0, |endpoints| endpoints.server.port());
                 session.describe_instance(self.config.max_connections, port, self.config.credentials.is_some());
                 session.introduce(endpoints);
-                Conversation::new(io, session, member, self.metrics.clone(), pace).run(FAREWELL_TIMEOUT).await;
+                Conversation::new(io, session, member, self.metrics.clone(), pace, replicates)
+                    .run(FAREWELL_TIMEOUT)
+                    .await;
             }
             Err(error) => {
                 io.output = self.refusal(&error);

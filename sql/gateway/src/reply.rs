@@ -287,6 +287,11 @@ pub fn copy_out(format: CopyFormat, columns: usize, out: &mut BytesMut) {
     copy_response(b'H', format, columns, out);
 }
 
+/// CopyBothResponse.
+pub fn copy_both(out: &mut BytesMut) {
+    copy_response(b'W', CopyFormat::Text, 0, out);
+}
+
 fn copy_response(kind: u8, format: CopyFormat, columns: usize, out: &mut BytesMut) {
     // CSV is text to the protocol.
     let (code, columns) = (u8::from(format == CopyFormat::Binary), u16::try_from(columns).unwrap_or(u16::MAX));

@@ -56,6 +56,8 @@ pub struct Parameters {
     pub settings: Vec<(String, String)>,
     /// The client asked for a newer protocol or for protocol options: it has to be told that this is 3.0 without these.
     pub negotiate: Option<Vec<String>>,
+    /// `replication=database`.
+    pub replicates: bool,
 }
 
 impl Parameters {
@@ -225,9 +227,14 @@ fn parameters(packet: BytesMut, code: u32) -> Result<Parameters, Error> {
     for name in [&mut user, &mut database] {
         name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
     }
-    if named.remove("replication").is_some_and(|value| !matches!(value.as_str(), "false" | "off" | "no" | "0")) {
-        return Err(Error::unsupported("the replication protocol", ""));
-    }
+    let replicates = match named.remove("replication").as_deref() {
+        None | Some("false" | "off" | "no" | "0") => false,
+        Some("database") => true,
+        Some(_) => {
+            let hint = "Connect with replication=database for logical replication, or use quorate-admin dbBackup.";
+            return Err(Error::unsupported("physical replication", hint));
+        }
+    };
     let mut settings = Vec::new();
     if let Some(options) = named.remove("options") {
         settings.extend(split_options(&options)?);
@@ -239,7 +246,7 @@ fn parameters(packet: BytesMut, code: u32) -> Result<Parameters, Error> {
         }
     }
     let negotiate = (minor > 0 || !options.is_empty()).then_some(options);
-    Ok(Parameters { user, database, settings, negotiate })
+    Ok(Parameters { user, database, settings, negotiate, replicates })
 }
 
 /// Splits `-c name=value --name=value`; a backslash takes the next character as it is.

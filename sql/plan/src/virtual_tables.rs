@@ -25,6 +25,7 @@ mod placement_advice;
 mod policies;
 mod procedures;
 mod relations;
+mod replication;
 mod resolve;
 mod roles;
 mod routines;
@@ -44,11 +45,14 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_sql_catalog::replication::SlotStatus;
+
 pub use markers::{Marker, awaits_key, split_marker};
 pub use resolve::{Resolved, relation_name, resolve, search};
 pub(crate) use selection::Key;
 pub use selection::Selection;
 pub use server::operator_class_name;
+pub use types::declared_type;
 
 use crate::board::{Lock, SessionDefault};
 use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
@@ -149,6 +153,7 @@ pub trait Gateways {
     fn statements(&self) -> Result<Vec<StatementUse>, Error>;
     fn database_use(&self) -> Result<DatabaseUse, Error>;
     fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error>;
+    fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error>;
     /// By the ids of tables and indexes.
     fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
 }
@@ -255,6 +260,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         routines::TABLES,
         triggers::TABLES,
         policies::TABLES,
+        replication::TABLES,
         partitions::TABLES,
         views::TABLES,
         schemas::TABLES,
@@ -427,6 +433,10 @@ mod tests {
         }
 
         fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error> {
+            Ok(Vec::new())
+        }
+
+        fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error> {
             Ok(Vec::new())
         }
 

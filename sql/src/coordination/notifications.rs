@@ -16,6 +16,7 @@ use super::Coordination;
 use crate::board::Question;
 use crate::error::{Error, SqlState};
 use crate::parse::MAX_NAME_BYTES;
+use crate::storage::changes::Entry;
 use crate::storage::system_rows::{SystemRow, decode, encode};
 use crate::storage::{ReadMode, Transaction, repeated};
 
@@ -65,19 +66,22 @@ pub(super) struct Outbox {
     known: HashSet<Notification>,
     bytes: usize,
     subscriptions: Vec<Subscription>,
+    /// The transactional messages for replication slots.
+    pub messages: Vec<Entry>,
 }
 
 impl Outbox {
-    pub(super) fn mark(&self) -> (usize, usize) {
-        (self.notifications.len(), self.subscriptions.len())
+    pub(super) fn mark(&self) -> (usize, usize, usize) {
+        (self.notifications.len(), self.subscriptions.len(), self.messages.len())
     }
 
-    pub(super) fn restore(&mut self, (notifications, subscriptions): (usize, usize)) {
+    pub(super) fn restore(&mut self, (notifications, subscriptions, messages): (usize, usize, usize)) {
         for notification in self.notifications.drain(notifications.min(self.notifications.len())..) {
             self.known.remove(&notification);
             self.bytes -= notification.bytes();
         }
         self.subscriptions.truncate(subscriptions);
+        self.messages.truncate(messages);
     }
 }
 

@@ -28,6 +28,7 @@ use crate::keywords::quote_ident;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
+use crate::replication::{ReplicationCall, SlotStatus};
 use crate::scratch::Scratch;
 use crate::sequences::Numbers;
 use crate::settings::{DEFAULT_SEARCH_PATH, Settings, View, check_privilege};
@@ -81,6 +82,8 @@ pub(crate) struct Remembered {
     pub work_memory: usize,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
+    /// The transaction had written when the running statement began.
+    pub had_written: AtomicBool,
     /// The version of the rows that the transaction writes; zero until it needs one.
     xmin: AtomicU32,
     /// False while the following fields are empty, so that most transactions need not lock them.
@@ -105,6 +108,7 @@ impl Remembered {
             work_memory,
             cursor_space: OnceLock::new(),
             has_temporary: AtomicBool::new(false),
+            had_written: AtomicBool::new(false),
             xmin: AtomicU32::new(0),
             has_transaction_state: AtomicBool::new(false),
             row_identifiers: Mutex::default(),
@@ -464,6 +468,15 @@ impl EvalContext for StatementContext {
         Ok(self.awaited(Request::Call, run)?.into())
     }
 
+    fn call_replication(&self, call: ReplicationCall) -> Result<Vec<crate::value::Row>, Error> {
+        let Remembered { had_written, xmin, .. } = &*self.remembered;
+        let has_written = had_written.load(Ordering::Relaxed) || xmin.load(Ordering::Relaxed) != 0;
+        let run = async move |it: Self| {
+            it.remembered.coordination.call_replication(call, has_written, Arc::new(it.clone())).await
+        };
+        self.awaited(Request::Call, run).map(Option::unwrap_or_default)
+    }
+
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
         let text = self.binder().with_visible_names(text);
         self.binder().deparse(table, &text, ty, pretty).unwrap_or(text)
@@ -539,6 +552,11 @@ impl virtual_tables::Gateways for StatementContext {
 
     fn session_defaults(&self) -> Result<Vec<crate::board::SessionDefault>, Error> {
         self.awaited(Request::SessionDefaults, async |it| it.remembered.coordination.stored_defaults().await)
+            .map(Option::unwrap_or_default)
+    }
+
+    fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error> {
+        self.awaited(Request::ReplicationSlots, async |it| it.remembered.coordination.feed().list_slots().await)
             .map(Option::unwrap_or_default)
     }
 

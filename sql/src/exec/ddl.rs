@@ -24,6 +24,7 @@ mod partitions;
 mod placement;
 mod policies;
 mod privileges;
+mod publications;
 mod rewrite;
 mod routines;
 mod schemas;
@@ -121,6 +122,7 @@ pub(crate) async fn run(
         Change::Routine(statement) => Box::pin(editor.routine_statement(statement)).await?,
         Change::Trigger { table, name, action } => Box::pin(editor.trigger_statement(table, name, action)).await?,
         Change::Policy { table, name, action } => Box::pin(editor.policy_statement(table, name, action)).await?,
+        Change::Publication(statement) => Box::pin(editor.publication_statement(statement)).await?,
         Change::CreateView(create) => Box::pin(editor.create_view(create)).await?,
         Change::Refresh { name, concurrently, with_data } => editor.refresh(name, *concurrently, *with_data).await?,
     }
@@ -181,9 +183,10 @@ impl Editor<'_> {
         table.check()?;
         self.record_routine_uses(&mut table);
         table.prune_comments();
+        let is_captured = self.context.catalog.captures_changes() && table.is_publishable();
         self.store(match self.context.catalog.type_definition(table.id) {
             Some(old) => Description::Type(TypeDefinition { shape: table, kind: old.kind.clone() }),
-            None => Description::Table(table),
+            None => Description::Table(Table { is_captured, ..table }),
         });
         Ok(())
     }

@@ -260,7 +260,7 @@ impl StoredEvaluator {
 pub(crate) async fn without_transaction(expr: &Expr, context: &StatementContext) -> Result<Value, Error> {
     let mut context = context.clone();
     context.nesting.has_no_tables = true;
-    StoredEvaluator::default().value(expr, &[], &context, &mut routines::NoTables).await
+    StoredEvaluator::default().value(expr, &[], &context, &mut routines::NoTables::default()).await
 }
 
 /// The execution of a trivial query in `context`.

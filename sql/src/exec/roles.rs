@@ -142,7 +142,7 @@ impl RoleEditor<'_> {
                 }
                 if (options.superuser == Some(false)
                     || options.bypasses_row_security.is_some()
-                    || options.has_superuser_option)
+                    || options.replicates.is_some())
                     && !rights.is_superuser
                 {
                     return Err(denied(
@@ -197,6 +197,15 @@ impl RoleEditor<'_> {
             }
         }
         role.bypasses_row_security = options.bypasses_row_security.unwrap_or(role.bypasses_row_security);
+        if options.replicates == Some(true) && !self.rights.is_superuser {
+            return Err(denied("must be superuser to create replication users"));
+        }
+        if self.level >= Feature::LogicalReplication.level() {
+            role.replicates = options.replicates.unwrap_or(role.replicates);
+        } else if options.replicates == Some(true) && !role.superuser {
+            let feature = "REPLICATION before the grid's upgrade is finalized";
+            return Err(Error::unsupported(feature, "quorate-admin gridUpgrade"));
+        }
         role.login = options.login.unwrap_or(role.login);
         role.inherits = options.inherits.unwrap_or(role.inherits);
         role.verifier = options.verifier.clone().unwrap_or(role.verifier);

@@ -66,7 +66,7 @@ pub(crate) fn call_without_tables(
     arguments: Row,
     context: &StatementContext,
 ) -> Result<Vec<Value>, Error> {
-    let (mut context, mut transaction) = (context.clone(), NoTables);
+    let (mut context, mut transaction) = (context.clone(), NoTables::default());
     context.nesting.has_no_tables = true;
     let mut work = pin!(on_growing_stack(invoke(call, arguments, &context, &mut transaction).boxed()));
     let mut poll = || work.as_mut().poll(&mut Context::from_waker(futures::task::noop_waker_ref()));

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 
 use super::StatementContext;
+use super::change_capture::{ChangeCapture, check_publications};
 use super::evaluate::StoredEvaluator;
 use super::exclusion::group_lock;
 use super::integrity::Obligations;
@@ -120,6 +121,8 @@ pub(super) struct RowWriter {
     obligations: Obligations,
     used: TableUse,
     evaluator: StoredEvaluator,
+    /// Set while a replication slot may need the changes.
+    capture: Option<Box<ChangeCapture>>,
 }
 
 impl RowWriter {
@@ -134,6 +137,7 @@ impl RowWriter {
         let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
         let (inserted, moved, rekeyed, obligations) = Default::default();
         RowWriter {
+            capture: target.table.is_captured.then(|| Box::new(ChangeCapture::new(&target.table))),
             target,
             to_check,
             checks_all: false,
@@ -146,6 +150,11 @@ impl RowWriter {
             used: TableUse::default(),
             evaluator: StoredEvaluator::default(),
         }
+    }
+
+    /// A writer that copies the table's own rows to new storage, which is no change for replication.
+    pub(super) fn for_rewrite(target: Arc<Target>) -> RowWriter {
+        RowWriter { capture: None, ..RowWriter::new(target, KeyCheck::Storage) }
     }
 
     /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
@@ -179,11 +188,15 @@ impl RowWriter {
             None => {}
         }
         let new = new.as_deref();
-        *match (old, new) {
+        let count = match (old, new) {
             (None, _) => &mut self.used.inserted,
             (_, None) => &mut self.used.deleted,
             _ => &mut self.used.updated,
-        } += 1;
+        };
+        *count += 1;
+        if *count == 1 && old.is_some() && context.catalog.has_publications() {
+            check_publications(&context.catalog, table, new.is_none())?;
+        }
         super::tracing::trace_change(table, before, new, context);
         quorate_budget::check()?;
         if let Some(old) = old {
@@ -212,7 +225,9 @@ impl RowWriter {
                 Box::pin(self.lock_changed_keys(transaction)).await?;
             }
         }
+        let captured = self.capture.is_some().then(|| new.zip(record.as_ref().map(|record| record.value.clone())));
         if let (Fate::Moved, Some(old)) = (fate, old) {
+            self.capture.iter_mut().for_each(|capture| capture.note_freed(&old.key));
             transaction.put(old.placement, old.key.clone(), None, false).await?;
         }
         let key = record
@@ -231,6 +246,9 @@ impl RowWriter {
         }
         if let Some(twins) = &target.twins {
             Box::pin(self.change_twin(twins, old, key.as_deref().zip(new), fate, context, transaction)).await?;
+        }
+        if let (Some(capture), Some(new)) = (&mut self.capture, captured) {
+            Box::pin(capture.log(&target, before, new, context, transaction)).await?;
         }
         if fate == Fate::Inserted && self.to_check > 0 {
             self.to_check -= 1;
@@ -344,6 +362,7 @@ impl RowWriter {
                     let lock = index.is_whole(&values).then(|| group_lock(table, index, &values)).transpose()?;
                     self.vacated.extend(lock.filter(|lock| !self.vacated.contains(lock)));
                 }
+                self.capture.iter_mut().for_each(|capture| capture.note_freed(&before.key));
                 remove(index, before, is_weak, transaction).await?;
             }
             let Some(mut after) = after else { continue };
@@ -401,6 +420,9 @@ impl RowWriter {
     }
 
     async fn put(&mut self, record: Record, fate: Fate, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        if let Some(capture) = self.capture.as_mut().filter(|_| record.exclusive && fate != Fate::Inserted) {
+            capture.note_taken(&record.key);
+        }
         match fate {
             Fate::Inserted if self.to_check > 0 => self.inserted.push(record),
             Fate::Updated if record.exclusive => self.rekeyed.push(record),
@@ -448,6 +470,9 @@ impl RowWriter {
             if held.bytes > 0 {
                 held.write(&self.target.table, transaction).await?;
             }
+        }
+        if let Some(capture) = self.capture.as_mut().filter(|capture| capture.holds_changes()) {
+            Box::pin(capture.flush(self.target.table.id, transaction)).await?;
         }
         Ok(())
     }

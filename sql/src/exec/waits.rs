@@ -38,6 +38,7 @@ pub(super) enum Request {
     PlacementAdvice,
     IndexBuilds,
     Epochs,
+    ReplicationSlots,
 }
 
 pub(super) type Response = Box<dyn Any + Send>;

@@ -8,6 +8,7 @@ use quorate_levels::Feature;
 use super::{MemoryTransaction, State, lock};
 use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::storage::changes::append_ddl;
 use crate::storage::{LockStrength, RowLock, current_catalog};
 
 /// A safeguard of concurrent DDL that a test leaves out.
@@ -94,8 +95,8 @@ impl MemoryTransaction {
                 return Err(conflict());
             }
         }
-        self.altered = Some(Draft { base, own: new });
-        Ok(())
+        self.altered = Some(Draft { base, own: new.clone() });
+        append_ddl(self, &old, &new).await
     }
 
     /// The catalog that the transaction commits, after [`Self::rebase`].

@@ -63,6 +63,7 @@ impl Session {
     pub(super) async fn release_locks(&mut self) {
         if self.remembered.coordination.is_used() {
             Box::pin(self.remembered.coordination.release_unused()).await;
+            Box::pin(self.remembered.coordination.clean_up_slots(false)).await;
         }
     }
 

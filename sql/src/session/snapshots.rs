@@ -27,11 +27,11 @@ fn parse_identifier(identifier: &str) -> Option<(u64, u64)> {
 
 impl Session {
     /// Tells the identifiers of different databases apart, whose epochs have the same numbers.
-    fn database_tag(&self) -> u64 {
+    pub(super) fn database_tag(&self) -> u64 {
         xxh3_64(self.identity.database.as_bytes()) >> 32
     }
 
-    fn has_run_query(&self) -> bool {
+    pub(super) fn has_run_query(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.has_queried || open.transaction.has_written())
     }
 
@@ -63,10 +63,15 @@ impl Session {
         if keeps_snapshot && self.past.is_none() {
             self.read_past(past.clone(), self.block_began.unwrap_or_else(|| self.now()))?;
         }
-        let identifier = format!("{:08X}-{:08X}-1", self.database_tag(), past.epoch());
-        *locked(&self.remembered.exported_snapshot) = Some(identifier);
-        self.exported.push(past);
+        *locked(&self.remembered.exported_snapshot) = Some(self.export(past));
         Ok(())
+    }
+
+    /// Holds an epoch for importers, and returns its identifier.
+    pub(super) fn export(&mut self, past: Arc<dyn Past>) -> String {
+        let identifier = format!("{:08X}-{:08X}-1", self.database_tag(), past.epoch());
+        self.exported.push(past);
+        identifier
     }
 
     /// SET TRANSACTION SNAPSHOT.

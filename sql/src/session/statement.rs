@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -504,6 +505,7 @@ pub(super) async fn plan(
     let isolation = settings.isolation();
     open.transaction.begin_statement(StatementOptions { locks_tables, ..surroundings.statement_options() });
     open.is_alone = alone;
+    surroundings.remembered.had_written.store(!alone && open.transaction.has_written(), Ordering::Relaxed);
     surroundings.remembered.routines.drop_unused_marks(&mut *open.transaction);
     open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if surroundings.read_only && !surroundings.commits {

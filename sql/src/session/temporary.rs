@@ -16,7 +16,7 @@ impl Open {
     /// Lets the transaction hold temporary objects.
     pub(super) fn wrap(&mut self, store: &Arc<TemporaryStore>) {
         if !std::mem::replace(&mut self.is_wrapped, true) {
-            let inner = std::mem::replace(&mut self.transaction, Box::new(NoTables));
+            let inner = std::mem::replace(&mut self.transaction, Box::new(NoTables::default()));
             self.transaction = wrap(inner, store.clone());
         }
     }

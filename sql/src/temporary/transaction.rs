@@ -15,6 +15,7 @@ use crate::catalog::temporary::IDS;
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
+use crate::storage::changes::ChangeLog;
 use crate::storage::{
     DetachedView, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor,
     ScanPage, StatementOptions, StoredRow, TableUse, Transaction, WriteMark,
@@ -376,6 +377,10 @@ impl Transaction for TemporaryTransaction {
 
     fn new_row_id(&mut self) -> [u8; 16] {
         self.inner.new_row_id()
+    }
+
+    fn change_log(&mut self) -> &mut ChangeLog {
+        self.inner.change_log()
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {

@@ -129,7 +129,7 @@ const TABLE: &[(Type, u32, u32, &[&str])] = &[
     (Type::Bytea, 17, 1001, &["bytea"]),
     (Type::InternalChar, 18, 1002, &["\"char\""]),
     (Type::Name, 19, 1003, &["name"]),
-    (Type::Int64, 20, 1016, &["bigint", "int8"]),
+    (Type::Int64, 20, 1016, &["bigint", "int8", "xid8"]),
     (Type::Int16, 21, 1005, &["smallint", "int2"]),
     (Type::Int32, 23, 1007, &["integer", "int", "int4"]),
     (Type::Text, 25, 1009, &["text"]),

@@ -3,3 +3,4 @@
 
 pub mod acknowledged;
 pub mod bank;
+pub mod mirror;

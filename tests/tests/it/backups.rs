@@ -46,7 +46,7 @@ pub(super) async fn job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> b
     .await
 }
 
-async fn destroy(grid: &Grid) {
+pub(super) async fn destroy(grid: &Grid) {
     for line in ["dbClose demo -wait", "dbUnload demo -force -wait", "dbDestroy demo -wait"] {
         grid.admin().must(line).await;
     }

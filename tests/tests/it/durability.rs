@@ -50,7 +50,7 @@ async fn transfers(grid: &Grid, gateway: usize, count: usize) -> Vec<i64> {
     ids
 }
 
-async fn go_back(grid: &Grid) {
+pub(super) async fn go_back(grid: &Grid) {
     eventually("it says what to type", SETTLE, async || {
         let status = grid.status().await?;
         ensure!(status.next_steps.iter().any(|step| step.contains("dbUnload demo -force")), "{status:?}");
@@ -61,7 +61,7 @@ async fn go_back(grid: &Grid) {
     grid.admin().must("dbLoad demo").await;
 }
 
-async fn open(grid: &Grid) {
+pub(super) async fn open(grid: &Grid) {
     for line in ["dbLoad demo --wait=28", "dbOpen demo -wait"] {
         eventually(line, 2 * SETTLE, async || grid.admin().run(&Vec::from_iter(line.split(' '))).await.done()).await;
     }

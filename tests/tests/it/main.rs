@@ -72,6 +72,7 @@ mod queries;
 mod recovery;
 mod refusals;
 mod released;
+mod replication;
 mod rest;
 mod routines;
 mod row_versions;

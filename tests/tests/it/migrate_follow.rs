@@ -52,9 +52,14 @@ async fn servers() -> (Postgres, Grid) {
 
 /// Starts a follower, and returns once it applies changes.
 async fn follow(source: &Postgres, grid: &Grid) -> Child {
-    let mut child = migrate(source, grid).arg("--follow").stdout(Stdio::piped()).spawn().unwrap();
+    start(source, grid, &["--follow"], "Applying the source's changes").await
+}
+
+/// Starts a run, and returns once it has printed `wanted`.
+async fn start(source: &Postgres, grid: &Grid, options: &[&str], wanted: &str) -> Child {
+    let mut child = migrate(source, grid).args(options).stdout(Stdio::piped()).spawn().unwrap();
     let (mut lines, mut text) = (BufReader::new(child.stdout.take().unwrap()).lines(), String::new());
-    while !text.contains("Applying the source's changes") {
+    while !text.contains(wanted) {
         let line = tokio::time::timeout(4 * SETTLE, lines.next_line()).await.unwrap().unwrap();
         text += &line.unwrap_or_else(|| panic!("the follower has ended:\n{text}"));
     }
@@ -156,5 +161,54 @@ async fn a_difference_stops_the_migration_and_leaves_the_source_open() {
         Ok(())
     })
     .await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn no_commit_is_lost_on_the_way_back_under_load() {
+    const APPLYING: &str = "Applying the grid's changes";
+    let (source, grid) = servers().await;
+    let mut old = source.gateways().only(0);
+    old.batch(&format!("{SCHEMA}; ALTER TABLE log REPLICA IDENTITY FULL")).await.unwrap();
+    expect_run(migrate(&source, &grid).arg("--reverse"), 1, &["has not been cut over"]).await;
+    follow(&source, &grid).await.kill().await.unwrap();
+    old.batch(CHANGES[0]).await.unwrap();
+    let mut first = start(&source, &grid, &["--cutover", "--reverse"], APPLYING).await;
+
+    let (mut new, mut writer) = (session(&grid, "moved"), session(&grid, "moved"));
+    let load = tokio::spawn(async move {
+        let mut acknowledged = 0;
+        while writer.batch("INSERT INTO log VALUES ('[]', -1)").await.is_ok() {
+            acknowledged += 1;
+            writer.batch("SELECT pg_sleep(0.01)").await.ok();
+        }
+        acknowledged
+    });
+    for change in &CHANGES[..4] {
+        new.batch(change).await.unwrap();
+    }
+    first.kill().await.unwrap();
+    for change in [CHANGES[4], CHANGES[5], "UPDATE account SET rank = 23 - rank WHERE id IN (11, 12)"] {
+        new.batch(change).await.unwrap();
+    }
+    let mut second = start(&source, &grid, &["--reverse"], APPLYING).await;
+    new.batch("INSERT INTO account (balance) VALUES (0), (0)").await.unwrap();
+    expect_run(migrate(&source, &grid).arg("--cutback"), 0, &["checksums match", "PostgreSQL's database is open"])
+        .await;
+    assert!(tokio::time::timeout(SETTLE, second.wait()).await.unwrap().unwrap().success());
+
+    let (mut old, mut new) = (source.gateways().only(0), session(&grid, "moved"));
+    for table in ["account", "\"odd name\"", "queue", "log", "event"] {
+        let query = format!("SELECT t::text FROM {table} t ORDER BY 1");
+        assert_eq!(old.rows(&query).await.unwrap(), new.rows(&query).await.unwrap(), "{table}");
+    }
+    assert!(old.number("SELECT count(*) FROM log WHERE n = -1").await.unwrap() >= load.await.unwrap());
+    assert_eq!(old.number("TABLE total").await.unwrap(), 21);
+    assert!(old.number("INSERT INTO account DEFAULT VALUES RETURNING id").await.unwrap() >= 24);
+    assert_eq!(old.number("SELECT count(*) FROM pg_namespace WHERE nspname ~ 'quorate'").await.unwrap(), 0);
+    assert_eq!(new.refused("DELETE FROM log").await, "25006");
+    assert_eq!(new.number(LEFTOVERS).await.unwrap() + old.number(LEFTOVERS).await.unwrap(), 0);
+    expect_run(migrate(&source, &grid).arg("--cutback"), 1, &["there is no way back"]).await;
     grid.finish().await;
 }

@@ -251,7 +251,13 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
 
 /// Whether the server refused a statement because it lacks the feature.
 fn is_unsupported(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Failure>().is_some_and(|failure| failure.state == Some(SqlState::FEATURE_NOT_SUPPORTED))
+    // PostgreSQL refuses a slot with 55000 unless it has wal_level = logical.
+    let states =
+        [SqlState::FEATURE_NOT_SUPPORTED, SqlState::UNDEFINED_FUNCTION, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE];
+    error
+        .downcast_ref::<Failure>()
+        .and_then(|failure| failure.state.as_ref())
+        .is_some_and(|state| states.contains(state))
 }
 
 /// Ends at the next Ctrl-C, SIGTERM or hang-up.

@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_shell::wire::Failure;
+use quorate_replication::pgoutput::{Message, Relation};
+use quorate_replication::stream::{Downstream, Status};
+use quorate_replication::{Lsn, Malformed};
 
 use super::Migration;
 use super::batch::Batch;
-use super::pgoutput::{self, Lsn, Malformed, Message, Relation};
 use super::publisher::{self, Publisher};
 use super::state::{self, State};
 use crate::session::{Session, identifier, literal};
-use crate::source::SIDE;
 use crate::{Error, counted, say};
 
 /// Changes are written once their messages have this size.
@@ -53,7 +53,7 @@ struct Stream {
     publisher: Publisher,
     target: Session,
     /// A message that lies beyond the last stop.
-    held: Option<Message>,
+    held: Option<Downstream>,
     batches: BTreeMap<u32, Batch>,
     batch_bytes: usize,
     is_in_source_transaction: bool,
@@ -117,21 +117,16 @@ impl<'a> Applier<'a> {
     }
 
     async fn connect(&self) -> Result<Stream, Error> {
-        let Migration { from, staging, database, .. } = self.migration;
-        // A cutover has renamed the database, or an abort has dropped it.
-        if !staging.databases().await?.contains(database) {
-            return Err(Error::TakenOver);
-        }
-        let mut target = staging.connect_to_write(database).await?;
+        let ((from, side), mut target) = (self.migration.publisher(), self.migration.connect_to_apply().await?);
         // The source has already run triggers and referential actions, and their effects are in the stream.
-        let settings = "SET session_replication_role = replica; SET durable_commit = on; \
-                        SET default_transaction_isolation = 'read committed'";
-        target.query(settings).await?;
+        target
+            .query("SET session_replication_role = replica; SET default_transaction_isolation = 'read committed'")
+            .await?;
         let position = state::position(&mut target, &self.run).await?;
-        let mut publisher = Publisher::connect(from, self.state.slot.clone()).await?;
+        let mut publisher = Publisher::open(from, side, self.state.slot.clone()).await?;
         publisher.free_slot().await?;
         publisher.require_changes_from(position).await?;
-        let (mut changes, slot) = (publisher::open_replication(from).await?, identifier(&self.state.slot));
+        let (mut changes, slot) = (publisher::open_replication(from, side).await?, identifier(&self.state.slot));
         let options = format!("proto_version '1', publication_names {}", literal(&slot));
         changes.send(&format!("START_REPLICATION SLOT {slot} LOGICAL {position} ({options})")).await?;
         Ok(Stream {
@@ -151,11 +146,13 @@ impl<'a> Applier<'a> {
     }
 }
 
-fn lost(why: &str) -> Error {
-    Error::Connection { side: SIDE, failure: Failure::Lost(why.to_owned()) }
-}
-
 impl Stream {
+    async fn send_status(&mut self, wants_reply: bool) -> Result<(), Error> {
+        let position = self.committed;
+        let status = Status { written: position, flushed: position, applied: position, wants_reply };
+        self.changes.send_copy_data(&status.encode()).await
+    }
+
     async fn run(&mut self, stop: Stop, state: &State, run: &str) -> Result<(), Error> {
         let is_beyond = |position| matches!(stop, Stop::At(stop) if position >= stop);
         let mut heard = Instant::now();
@@ -173,43 +170,50 @@ impl Stream {
                 }
             }
             match self.next().await? {
-                Some(Message::Begin(position)) if is_beyond(position) => {
-                    self.held = Some(Message::Begin(position));
-                    return self.commit(run).await;
-                }
-                Some(message) => {
-                    self.apply(message, state).await?;
+                Some(Downstream::Keepalive { sent, .. }) => {
+                    if !self.is_in_source_transaction {
+                        self.received = self.received.max(sent);
+                    }
                     heard = Instant::now();
                 }
-                None if heard.elapsed() > SILENCE_MAX => return Err(lost("the replication stream is silent")),
-                None => self.changes.send_copy_data(&pgoutput::status(self.committed, true)).await?,
+                Some(Downstream::Data(position, data)) => match Message::decode(data.clone())? {
+                    Message::Begin { commit, .. } if is_beyond(commit) => {
+                        self.held = Some(Downstream::Data(position, data));
+                        return self.commit(run).await;
+                    }
+                    message => {
+                        self.apply(message, state).await?;
+                        heard = Instant::now();
+                    }
+                },
+                None if heard.elapsed() > SILENCE_MAX => {
+                    return Err(self.changes.broken("the replication stream is silent"));
+                }
+                None => self.send_status(true).await?,
             }
         }
     }
 
     /// `None` if no message comes for a moment.
-    async fn next(&mut self) -> Result<Option<Message>, Error> {
+    async fn next(&mut self) -> Result<Option<Downstream>, Error> {
         if let Some(message) = self.held.take() {
             return Ok(Some(message));
         }
         let Ok(data) = tokio::time::timeout(POLL_INTERVAL, self.changes.next_copy_row()).await else { return Ok(None) };
-        let data = data?.ok_or_else(|| lost("the replication stream has ended"))?;
+        let data = data?.ok_or_else(|| self.changes.broken("the replication stream has ended"))?;
         self.batch_bytes += data.len();
-        Ok(Some(pgoutput::decode(data)?))
+        Ok(Some(Downstream::decode(data)?))
     }
 
     async fn apply(&mut self, message: Message, state: &State) -> Result<(), Error> {
         match message {
-            Message::Keepalive(position) if !self.is_in_source_transaction => {
-                self.received = self.received.max(position);
-            }
-            Message::Keepalive(_) | Message::Other => {}
-            Message::Begin(_) => {
+            Message::Type { .. } | Message::Logical { .. } | Message::Origin { .. } => {}
+            Message::Begin { .. } => {
                 self.is_in_source_transaction = true;
                 self.begin().await?;
             }
-            Message::Commit(position, time) => {
-                (self.is_in_source_transaction, self.received) = (false, self.received.max(position));
+            Message::Commit { end, time, .. } => {
+                (self.is_in_source_transaction, self.received) = (false, self.received.max(end));
                 self.progress = Some((time, self.progress.map_or(1, |(_, count)| count + 1)));
             }
             Message::Relation(relation) => {
@@ -219,13 +223,13 @@ impl Stream {
                     earlier.flush(&mut self.target).await?;
                 }
             }
-            Message::Change(oid, change) => {
-                self.batches.get_mut(&oid).ok_or(Malformed)?.add(change)?;
+            Message::Change { relation, change, .. } => {
+                self.batches.get_mut(&relation).ok_or(Malformed)?.add(change)?;
                 if self.batch_bytes >= BATCH_BYTES {
                     self.flush().await?;
                 }
             }
-            Message::Truncate(oids) => self.truncate(&oids).await?,
+            Message::Truncate { relations, .. } => self.truncate(&relations).await?,
         }
         Ok(())
     }
@@ -271,13 +275,12 @@ impl Stream {
         self.begin().await?;
         // This comes first, so that a run which was taken over does not blame the copy for the other run's changes.
         if !state::advance(&mut self.target, run, self.committed, self.received).await? {
-            let failure = Failure::Lost("another run has changed the recorded position".to_owned());
-            return Err(Error::Connection { side: crate::staging::SIDE, failure });
+            return Err(self.target.broken("another run has changed the recorded position"));
         }
         self.flush().await?;
         self.target.query("COMMIT").await?;
         (self.began, self.committed) = (None, self.received);
-        self.changes.send_copy_data(&pgoutput::status(self.committed, false)).await
+        self.send_status(false).await
     }
 
     async fn report(&mut self) -> Result<(), Error> {
@@ -293,13 +296,13 @@ impl Stream {
 
 fn batch_for(relation: &Relation, state: &State) -> Batch {
     let (columns, primary_key) = (&relation.columns, state.primary_key(relation.oid));
-    let is_key = |at: &usize| match relation.has_full_identity {
+    let is_key = |at: &usize| match relation.has_full_identity() {
         true => primary_key.contains(&columns[*at].name),
         false => columns[*at].is_identity,
     };
     let key = Vec::from_iter((0..columns.len()).filter(is_key));
     // A generated column of the primary key is not sent.
-    let is_unique = !key.is_empty() && (!relation.has_full_identity || key.len() == primary_key.len());
+    let is_unique = !key.is_empty() && (!relation.has_full_identity() || key.len() == primary_key.len());
     let table = format!("{}.{}", identifier(&relation.schema), identifier(&relation.name));
     Batch::new(table, columns.iter().map(|column| identifier(&column.name)).collect(), is_unique.then_some(key))
 }

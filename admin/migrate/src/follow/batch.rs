@@ -5,7 +5,9 @@
 
 use std::collections::HashMap;
 
-use super::pgoutput::{Cell, Change, Malformed};
+use quorate_replication::Malformed;
+use quorate_replication::pgoutput::{Cell, Change};
+
 use crate::Error;
 use crate::session::{Session, literal};
 
@@ -125,9 +127,9 @@ impl Batch {
         };
         if let Some((key, _)) = self.deleted.drain().find(|(_, (_, missing))| *missing > 0) {
             let key = crate::rows::shortened(&key).replace('\t', ", ");
-            return Err(Error::Invalid(format!(
+            return Err(Error::Diverged(format!(
                 "table {}: the row ({key}) was changed in the source, but the copy lacks it. Nobody else may write to \
-                 the copy; start over with --abort and --follow",
+                 the copy",
                 self.table
             )));
         }

@@ -16,10 +16,11 @@ use quorate_shell::wire::Target;
 use super::Migration;
 use super::apply::{Applier, Stop};
 use super::publisher::{self, Publisher};
+use super::reverse::{self, WayBack};
 use super::state::{self, State};
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
-use crate::source::{Sequence, read_sequences, set_sequences};
+use crate::source::{SIDE, Sequence, read_sequences, set_sequences};
 use crate::staging::Staging;
 use crate::{Error, dump, interruptible, rows, say};
 
@@ -42,6 +43,10 @@ pub(super) async fn run(
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     let mut target = staging.connect_to_write(database).await?;
     let reopening = publisher.reopening().await?;
+    let mut way_back = match migration.args.reverse {
+        true => Some(interruptible(WayBack::prepare(migration, state, &reopening)).await?),
+        false => None,
+    };
     let sequences = interruptible(prepare(migration, state, &mut applier, &mut publisher, &mut target)).await?;
     // This also shows that the session is alive, and so still has the lock.
     guard.require_endable_sessions().await?;
@@ -55,12 +60,17 @@ pub(super) async fn run(
         publisher.close_database().await?;
         applier.run(Stop::At(publisher.mark().await?)).await?;
         state.require_same_tables(&mut publisher.session).await?;
-        copy_sequences(state, &sequences, &mut publisher, &mut target).await.map(drop)
+        copy_sequences(state, &sequences, &mut publisher, &mut target).await?;
+        match &mut way_back {
+            Some(way_back) => way_back.record(&mut publisher.session).await,
+            None => Ok(()),
+        }
     };
-    let too_long = || Error::Invalid(format!("the last changes were not applied within {PAUSE_MAX:?}"));
-    let applied = interruptible(async { tokio::time::timeout(PAUSE_MAX, last_changes).await.map_err(|_| too_long())? });
-    let applied = applied.await;
+    let applied = within_pause(last_changes).await;
     tokio::join!(applier.close(), target.close());
+    if let Some(way_back) = way_back {
+        way_back.close().await;
+    }
     if applied.is_err() {
         // Its statement could otherwise close the database after that has been reopened.
         guard.end_session_of(&publisher).await.map_err(|error| still_closed(&error, &reopening))?;
@@ -76,6 +86,8 @@ pub(super) async fn run(
             reopened.await.map_err(|_| still_closed(&error, &reopening))?;
         }
         say("The cutover has failed. The source is open again, and still has all data.");
+        // What is left of the way back is removed by the next run too.
+        drop(reverse::remove_unused(migration, &mut guard).await);
         // If the record stays, the next run reopens the source once more, which does no harm.
         if let Ok(mut target) = staging.connect_to_write(database).await {
             drop(state::set_reopening(&mut target, "").await);
@@ -84,6 +96,12 @@ pub(super) async fn run(
     }
     say(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
     finish(guard, staging).await
+}
+
+/// Ends the work of a pause at Ctrl-C, or after [`PAUSE_MAX`].
+pub(super) async fn within_pause(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    let too_long = |_| Error::Invalid(format!("the last changes were not applied within {PAUSE_MAX:?}"));
+    interruptible(async { tokio::time::timeout(PAUSE_MAX, work).await.map_err(too_long)? }).await
 }
 
 pub(super) fn still_closed(error: &Error, reopening: &str) -> Error {
@@ -99,7 +117,7 @@ async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<
     // The snapshot holds back the source's vacuum, so it is taken only once the copy is current.
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     catch_up(applier, &mut publisher).await?;
-    let snapshot = publisher::export_snapshot(from, None).await?;
+    let snapshot = publisher::export_snapshot(from, SIDE, None).await?;
     let mut source = crate::open_source(&state.options(migration.args), from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
     state.require_same_tables(&mut source.session).await?;
@@ -135,7 +153,7 @@ async fn prepare(
     catch_up(applier, publisher).await.map(|()| sequences)
 }
 
-async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publisher) -> Result<(), Error> {
+pub(super) async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publisher) -> Result<(), Error> {
     loop {
         let began = Instant::now();
         applier.run(Stop::At(publisher.mark().await?)).await?;
@@ -146,7 +164,7 @@ async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publisher) -> Resul
 }
 
 /// Sets the sequences whose positions are not `known`, and returns all.
-async fn copy_sequences(
+pub(super) async fn copy_sequences(
     state: &State,
     known: &BTreeSet<Sequence>,
     publisher: &mut Publisher,
@@ -214,7 +232,7 @@ pub(super) async fn reopen(publisher: &mut Publisher, target: &mut Session) -> R
     let reopening = state::reopening(target).await?;
     if !reopening.is_empty() {
         say(&format!("Reopening the source, which an earlier cutover has closed: {reopening}"));
-        publisher.session.query(&reopening).await?;
+        publisher.reopen(&reopening).await?;
         state::set_reopening(target, "").await?;
     }
     Ok(())

@@ -1,19 +1,20 @@
 //! The source as a publisher: its requirements, its publication and slot, and the closing of its database at cutover.
 //!
-//! All statements that change the source are in this file.
+//! All statements that change the source are in this file. After a cutover with `--reverse`, the grid is the source.
 
 use std::time::Duration;
 
+use quorate_replication::Lsn;
 use quorate_shell::wire::Target;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::pgoutput::Lsn;
 use crate::Error;
 use crate::check::Findings;
 use crate::dump::OWN_OBJECT_PREFIX;
 use crate::plan::Plan;
 use crate::session::{Session, identifier, literal};
 use crate::source::{RELATIONS, SIDE, Source};
+use crate::staging;
 
 /// The first version that publishes TRUNCATE and lets a session set `wal_sender_timeout`.
 const OLDEST_VERSION: u32 = 12;
@@ -124,10 +125,10 @@ pub(super) async fn remaining_slots(from: &Target) -> Result<Vec<String>, Error>
 }
 
 /// A session that can also stream changes.
-pub(super) async fn open_replication(from: &Target) -> Result<Session, Error> {
+pub(super) async fn open_replication(from: &Target, side: &'static str) -> Result<Session, Error> {
     let mut from = from.clone();
     from.is_replication = true;
-    let mut session = Session::open(&from, SIDE).await?;
+    let mut session = Session::open(&from, side).await?;
     session.apply_settings().await?;
     // The stream is not read while a large transaction is written, or while tables are verified.
     session.query("SET wal_sender_timeout = 0").await?;
@@ -143,8 +144,8 @@ pub(super) struct Snapshot {
 }
 
 /// Creates a slot with this name, or else a temporary one, and returns its snapshot.
-pub(super) async fn export_snapshot(from: &Target, slot: Option<&str>) -> Result<Snapshot, Error> {
-    let mut session = open_replication(from).await?;
+pub(super) async fn export_snapshot(from: &Target, side: &'static str, slot: Option<&str>) -> Result<Snapshot, Error> {
+    let mut session = open_replication(from, side).await?;
     let [process_id] = session.row("SELECT pg_backend_pid()").await?;
     let slot = slot.map_or_else(|| format!("{OWN_OBJECT_PREFIX}verify_{process_id} TEMPORARY"), identifier);
     let [_, position, name, _] =
@@ -158,17 +159,23 @@ pub(super) struct Publisher {
     /// The name of the slot and of the publication.
     pub(super) slot: String,
     process_id: String,
+    is_grid: bool,
 }
 
 impl Publisher {
     pub(super) async fn connect(from: &Target, slot: String) -> Result<Publisher, Error> {
-        let mut session = Session::open(from, SIDE).await?;
+        Publisher::open(from, SIDE, slot).await
+    }
+
+    /// The same for PostgreSQL or the grid, as `side` says.
+    pub(super) async fn open(from: &Target, side: &'static str, slot: String) -> Result<Publisher, Error> {
+        let mut session = Session::open(from, side).await?;
         session.apply_settings().await?;
         let settings = "SET default_transaction_read_only = off; SET synchronous_commit = local; \
                         SET default_transaction_isolation = 'read committed'";
         session.query(settings).await?;
         let [process_id] = session.row("SELECT pg_backend_pid()").await?;
-        Ok(Publisher { session, slot, process_id })
+        Ok(Publisher { session, slot, process_id, is_grid: side == staging::SIDE })
     }
 
     pub(super) async fn close(self) {
@@ -249,17 +256,19 @@ impl Publisher {
         if self.session.query(&query).await?.concat() == ["t"] {
             return Ok(());
         }
-        Err(Error::Invalid(format!(
+        Err(Error::Diverged(format!(
             "the replication slot {} no longer has the changes that the copy lacks: it was dropped, read by another \
-             client, or exceeded max_slot_wal_keep_size; start over with --abort and --follow",
+             client, or exceeded max_slot_wal_keep_size",
             self.slot
         )))
     }
 
     /// A position behind all commits so far, which the stream is certain to reach.
     pub(super) async fn mark(&mut self) -> Result<Lsn, Error> {
-        let marked = self.session.value_with_retries("SELECT pg_logical_emit_message(true, 'quorate_migrate', '')");
-        Ok(Lsn::parse(&marked.await?)?)
+        // PostgreSQL's current position may lie in WAL that is not flushed for a long time.
+        let position =
+            if self.is_grid { "pg_current_wal_lsn()" } else { "pg_logical_emit_message(true, 'quorate_migrate', '')" };
+        Ok(Lsn::parse(&self.session.value_with_retries(&format!("SELECT {position}")).await?)?)
     }
 
     /// The bytes of WAL behind a position, and the seconds since a commit time of the stream.
@@ -282,6 +291,15 @@ impl Publisher {
         self.session.value_with_retries(query).await
     }
 
+    /// Runs the result of [`Publisher::reopening`]. The grid takes these statements only one at a time.
+    pub(super) async fn reopen(&mut self, reopening: &str) -> Result<(), Error> {
+        // The grid's database names contain no semicolon.
+        for statement in reopening.splitn(if self.is_grid { 2 } else { 1 }, ';') {
+            self.session.query(statement).await?;
+        }
+        Ok(())
+    }
+
     /// Fails if a session is connected that this role could not end.
     pub(super) async fn require_endable_sessions(&mut self) -> Result<(), Error> {
         let query = "SELECT string_agg(pid::text, ', ') FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
@@ -302,10 +320,9 @@ impl Publisher {
     /// The setting alone would not do: some drivers begin each transaction with READ WRITE.
     pub(super) async fn close_database(&mut self) -> Result<(), Error> {
         let name = identifier(&self.session.value_with_retries("SELECT current_database()").await?);
-        let close = format!(
-            "ALTER DATABASE {name} CONNECTION LIMIT 0; ALTER DATABASE {name} SET default_transaction_read_only = on"
-        );
-        self.session.query(&close).await?;
+        for change in ["CONNECTION LIMIT 0", "SET default_transaction_read_only = on"] {
+            self.session.query(&format!("ALTER DATABASE {name} {change}")).await?;
+        }
         let closed = self.session.value_with_retries("SELECT clock_timestamp()").await?;
         // A role without pg_read_all_stats sees neither the type nor the start of other roles' sessions.
         let end = format!(

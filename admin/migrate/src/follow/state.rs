@@ -1,13 +1,14 @@
-//! The record of a migration, in the schema `quorate_migrate` of the following database.
+//! The record of a migration, in the schema `quorate_migrate` of the database that the changes are applied to.
 //!
 //! `progress` has one row. Its position changes in the same transaction as the rows that it describes, and only for the
 //! run that it names, so no change is applied twice and a second follower stops the first. `fact` never changes.
 
 use std::collections::BTreeMap;
 
+use quorate_replication::Lsn;
+use quorate_replication::pgoutput::Relation;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::pgoutput::{Lsn, Relation};
 use super::publisher::Publisher;
 use crate::dump::Entry;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan};
@@ -16,7 +17,8 @@ use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Source};
 use crate::{Args, Error};
 
-const START_OVER: &str = "Logical replication does not carry schema changes; start over with --abort and --follow";
+const NOT_CARRIED: &str = "Logical replication does not carry schema changes";
+pub(super) const ERASE: &str = "DROP SCHEMA IF EXISTS quorate_migrate CASCADE";
 /// The facts in one INSERT.
 const FACTS_AT_ONCE: usize = 500;
 
@@ -36,7 +38,7 @@ async fn read_definitions(source: &mut Session) -> Result<Vec<[String; 2]>, Erro
                 WHERE r.oid = c.oid)
             || coalesce((SELECT string_agg(format(' %s:%s:%s', attname, atttypid, atttypmod), '' ORDER BY attnum)
                 FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = ''), '')
-        FROM {RELATIONS} WHERE relkind IN ('r', 'S')"
+        FROM {RELATIONS} WHERE relkind IN ('r', 'S') AND NOT starts_with(name, 'quorate_migrate.')"
     );
     source.rows(&query).await
 }
@@ -85,15 +87,44 @@ impl State {
             }
             state.add("definition", &oid, definition);
         }
-        let keys = "SELECT conrelid, attnum, attname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid
-            AND attnum = ANY (conkey) WHERE contype = 'p' AND NOT condeferrable AND conrelid >= 16384";
-        for [oid, number, name] in source.session.rows(keys).await? {
-            state.add(&format!("key {oid}"), &number, name);
-        }
+        state.read_keys(&mut source.session).await?;
         let refreshes =
             plan.steps.iter().filter(|it| it.phase == Phase::Settings || it.kind == "MATERIALIZED VIEW DATA");
         refreshes.enumerate().for_each(|(n, step)| state.add("refresh", &format!("{n:09}"), step.sql.clone()));
         Ok(state)
+    }
+
+    /// The facts of the opposite direction, from the `grid`'s complete copy. `reopening` reopens PostgreSQL's database.
+    pub(super) async fn reversed(&self, grid: &mut Publisher, reopening: &str) -> Result<State, Error> {
+        let mut state = State { slot: grid.slot.clone(), ..State::default() };
+        state.add("source", "slot", grid.slot.clone());
+        state.add("target", "reopening", reopening.to_owned());
+        state.add("option", "no_large_objects", String::new());
+        for kind in ["option", "refresh"] {
+            self.all(kind).into_iter().for_each(|(name, value)| state.add(kind, &name, value));
+        }
+        for [oid, definition] in read_definitions(&mut grid.session).await? {
+            state.add("copied", &oid, String::new());
+            state.add("definition", &oid, definition);
+        }
+        state.read_keys(&mut grid.session).await.map(|()| state)
+    }
+
+    async fn read_keys(&mut self, source: &mut Session) -> Result<(), Error> {
+        let keys = format!(
+            "SELECT conrelid, attnum, attname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid
+            AND attnum = ANY (conkey) WHERE contype = 'p' AND NOT condeferrable
+            AND conrelid IN (SELECT oid FROM {RELATIONS})"
+        );
+        for [oid, number, name] in source.rows(&keys).await? {
+            self.add(&format!("key {oid}"), &number, name);
+        }
+        Ok(())
+    }
+
+    /// In the opposite direction, the statements that reopen PostgreSQL's database.
+    pub(super) fn target_reopening(&self) -> &str {
+        self.get("target", "reopening").map_or("", String::as_str)
     }
 
     fn add(&mut self, kind: &str, name: &str, value: String) {
@@ -147,7 +178,7 @@ impl State {
     }
 
     pub(super) async fn erase(target: &mut Session) -> Result<(), Error> {
-        target.define("DROP SCHEMA IF EXISTS quorate_migrate CASCADE", false).await
+        target.define(ERASE, false).await
     }
 
     /// The command line, with the options of the first run that affect comparisons.
@@ -191,12 +222,12 @@ impl State {
         if self.get("definition", &relation.oid.to_string()) == Some(&definition_of(relation)) {
             return Ok(());
         }
-        Err(Error::Invalid(format!("the table {}.{} was altered. {START_OVER}", relation.schema, relation.name)))
+        Err(Error::Diverged(format!("the table {}.{} was altered. {NOT_CARRIED}", relation.schema, relation.name)))
     }
 
     pub(super) fn require_same_schema(&self, entries: &[Entry]) -> Result<(), Error> {
         match first_difference(&self.all("object"), &checksums(entries)) {
-            Some((label, _)) => Err(Error::Invalid(format!("{label} was created, altered or dropped. {START_OVER}"))),
+            Some((label, _)) => Err(Error::Diverged(format!("{label} was created, altered or dropped. {NOT_CARRIED}"))),
             None => Ok(()),
         }
     }
@@ -215,7 +246,7 @@ impl State {
         match first_difference(&self.all("definition"), &found) {
             Some((_, definition)) => {
                 let name = definition.split(' ').next().unwrap_or_default();
-                Err(Error::Invalid(format!("the relation {name} was created, altered or dropped. {START_OVER}")))
+                Err(Error::Diverged(format!("the relation {name} was created, altered or dropped. {NOT_CARRIED}")))
             }
             None => Ok(()),
         }

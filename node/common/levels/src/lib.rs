@@ -111,6 +111,8 @@ features! {
     PredefinedRoles = 4,
     /// Databases whose text search has the stemmers of PostgreSQL 18.
     NewerStemmers = 4,
+    /// Publications, replica identities, the REPLICATION attribute, change records and replication slots.
+    LogicalReplication = 4,
     /// `COMMENT ON DATABASE`.
     DatabaseComments = 4,
     /// `xmin`: every writer stores a version in its rows.

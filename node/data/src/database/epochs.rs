@@ -99,6 +99,16 @@ impl DatabaseState {
         last.insert((number, self.make_epoch(false).await)).1.clone()
     }
 
+    /// A recent epoch with a number above `after`; `None` if nothing was written since that one.
+    pub(crate) async fn epoch_after(&self, after: u64) -> Result<Option<Epoch>, Error> {
+        // Creating an epoch briefly blocks writers, so an existing one is preferred.
+        let newest = match self.find_epochs(Selection::Newest(1)).await?.pop() {
+            Some(newest) if newest.number > after => newest,
+            _ => self.make_epoch(true).await?,
+        };
+        Ok(Some(newest).filter(|newest| newest.number > after))
+    }
+
     /// Creates an epoch. With `unless_unchanged`, returns the newest one instead if nothing was written since.
     pub(crate) async fn make_epoch(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
         let order = self.durability.order();

@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
+use quorate_management::service::SlotReport;
 use quorate_sql::board::Board;
 use quorate_sql::catalog::Description;
 use quorate_sql::databases::{Ctype, Stemmers, default_collation};
@@ -49,6 +50,10 @@ pub(crate) struct DatabaseState {
     pub(crate) first_map: Map,
     /// The sets that management lists, and the version of the last distribution goal that it has seen reached.
     recorded: RwLock<(Vec<SetId>, u64)>,
+    /// See [`DatabaseDirectory::intact_sets`].
+    pub(crate) intact_sets: RwLock<Vec<SetId>>,
+    /// The replication slots, if this instance maintains them.
+    pub(crate) slots: RwLock<Vec<SlotReport>>,
     known: RwLock<Arc<CatalogSnapshot>>,
     /// When the last successful reload of the catalog began.
     refreshed_at: RwLock<Option<Instant>>,
@@ -156,6 +161,8 @@ impl DatabaseState {
             router,
             first_map,
             recorded: RwLock::new((sets_of(directory), directory.map.version)),
+            intact_sets: RwLock::new(directory.intact_sets.clone()),
+            slots: RwLock::default(),
             known: RwLock::new(Arc::new(known)),
             refreshed_at: RwLock::default(),
             row_ids: AtomicU64::new(0),
@@ -186,6 +193,8 @@ impl DatabaseState {
         self.loaded.store(directory.loaded, Ordering::Relaxed);
         self.has_ordered_sequences.store(directory.options.has_ordered_sequences, Ordering::Relaxed);
         self.has_auto_placement.store(directory.options.has_auto_placement, Ordering::Relaxed);
+        // Before the router hears that these sets have ended.
+        self.intact_sets.write().clone_from(&directory.intact_sets);
         self.router.set_directory(directory);
         self.coordinator.watch(&sets_of(directory));
         *self.recorded.write() = (sets_of(directory), directory.map.version);

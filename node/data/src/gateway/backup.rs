@@ -1,7 +1,7 @@
 //! A database as the source of a backup and as the destination of a restore.
 //!
 //! A backup contains the rows that each set owns at the epoch, one copy of duplicated rows, and the catalog without the
-//! distribution map. Transaction records are omitted: their ids mean nothing in another grid.
+//! distribution map. Transaction records and change records are omitted: they mean nothing in another grid.
 //!
 //! A restore writes in single-set transactions. Each also advances the set's progress row, so a superseded restore
 //! finds the row ahead of it and writes nothing.
@@ -18,9 +18,10 @@ use quorate_backup::{self as backup, Destination, Error, Manifest, Origin, Recor
 use quorate_sql::catalog::Description;
 use quorate_sql::error::SqlState;
 use quorate_sql::storage::Placement;
+use quorate_sql::storage::changes::STORAGE_IDS;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::{Options, Transaction, TxnError};
-use quorate_txn::protocol::{Change, Epoch, Selection, SetId};
+use quorate_txn::protocol::{Change, Epoch, SetId};
 
 use crate::database::errors::require_disk_space;
 use crate::database::state::DatabaseState;
@@ -75,13 +76,7 @@ impl Source for BackupSource<'_> {
     }
 
     async fn epoch_after(&self, last: &backup::Epoch) -> Result<Option<backup::Epoch>, Error> {
-        let inner = &self.database.inner;
-        // Creating an epoch briefly blocks writers, so an existing one is preferred.
-        let newest = match inner.find_epochs(Selection::Newest(1)).await.map_err(failed)?.pop() {
-            Some(newest) if newest.number > last.number => newest,
-            _ => inner.make_epoch(true).await.map_err(failed)?,
-        };
-        Ok((newest.number > last.number).then(|| stored(newest)))
+        Ok(self.database.inner.epoch_after(last.number).await.map_err(failed)?.map(stored))
     }
 
     async fn hold(&self, epochs: &[&backup::Epoch]) -> Result<bool, Error> {
@@ -113,7 +108,7 @@ impl AtEpoch<'_> {
     /// The first key at or after `key` that a set may contribute to the backup.
     fn next_start(&self, set: SetId, key: Bytes) -> Option<Bytes> {
         let id = key.first_chunk().map_or(0, |id| u32::from_be_bytes(*id));
-        let mut extents = self.known.extents().0.range(id..);
+        let mut extents = self.known.extents().0.range(id..).filter(|(id, _)| !STORAGE_IDS.contains(id));
         let (next, _) = extents.find(|(_, extent)| !extent.is_duplicate() || set == self.epoch.sets[0])?;
         Some(key.max(range_of(*next).0))
     }
@@ -129,7 +124,11 @@ impl AtEpoch<'_> {
         let (Some(start), Some((last, _))) = (self.next_start(set, start), extents.0.last_key_value()) else {
             return Ok((Vec::new(), None));
         };
-        let page = self.inner.coordinator.changes(set, since, self.epoch.at, (start, range_of(*last).1)).await;
+        // The change records can be many, so a page ends before them.
+        let (skipped, end) = (range_of(STORAGE_IDS.start).0, range_of(*last).1);
+        let after_skipped = (start < skipped).then(|| range_of(STORAGE_IDS.end).0);
+        let end = if after_skipped.is_some() { skipped } else { end };
+        let page = self.inner.coordinator.changes(set, since, self.epoch.at, (start, end)).await;
         let page = page.map_err(|error| self.inner.backup_error(error))?;
         let mut records = Vec::with_capacity(page.changes.len());
         for Change { key, value, deleted } in page.changes {
@@ -141,7 +140,7 @@ impl AtEpoch<'_> {
                 };
             records.push(Record { slot, key, value: (!deleted).then_some(value) });
         }
-        Ok((records, page.resume))
+        Ok((records, page.resume.or(after_skipped)))
     }
 }
 
@@ -161,7 +160,8 @@ impl View for AtEpoch<'_> {
     }
 
     fn extents(&self) -> Vec<Range<Bytes>> {
-        self.known.extents().0.keys().map(|id| range_of(*id)).map(|(start, end)| start..end).collect()
+        let ids = self.known.extents().0.keys().filter(|id| !STORAGE_IDS.contains(id));
+        ids.map(|id| range_of(*id)).map(|(start, end)| start..end).collect()
     }
 
     /// The cursor lists the remaining sets, each with its resume key.

@@ -80,7 +80,12 @@ impl Database {
             let (mut cursor, mut end) = (Some(Vec::new()), 0);
             while let Some(from) = cursor {
                 let (page, next) = retry(is_unavailable, || view.page(None, &from)).await?;
-                let page = page.into_iter().map(without_settings).collect::<Result<Vec<_>, _>>()?;
+                let is_slot = |record: &Record| record.key.starts_with(&SystemRow::replication_slot("").key);
+                let page = page
+                    .into_iter()
+                    .filter(|record| !is_slot(record))
+                    .map(without_settings)
+                    .collect::<Result<Vec<_>, _>>()?;
                 let records: Vec<(u64, Record)> = (end..).zip(page).collect();
                 (cursor, end) = (next, end + records.len() as u64);
                 retry(is_unavailable, || destination.write(records.clone(), end)).await?;

@@ -33,7 +33,8 @@ impl Database {
         let discarding = tokio::spawn(dropped::keep_discarding(inner.clone(), !epoch_interval.is_zero()));
         let sampling = tokio::spawn(statistics::keep_sampling(inner.clone()));
         let placing = tokio::spawn(super::advice::keep_placing(inner.clone()));
-        let tasks = [building, making, discarding, sampling, placing].map(AbortOnDropHandle::new).into();
+        let maintaining = tokio::spawn(super::feed::keep_maintaining(inner.clone()));
+        let tasks = [building, making, discarding, sampling, placing, maintaining].map(AbortOnDropHandle::new).into();
         Self::with_tasks(inner, tasks)
     }
 }

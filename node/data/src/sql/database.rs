@@ -12,6 +12,7 @@ use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::Isolation;
 use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::DatabaseDirectory;
+use quorate_management::service::SlotReport;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Catalog, Roles, RolesChange, oids};
 use quorate_sql::databases::{Ctype, Stemmers};
@@ -34,7 +35,8 @@ const OWN_WORK_MEMORY: usize = 64 << 20;
 pub struct Database {
     pub(crate) inner: Arc<DatabaseState>,
     access: Access,
-    /// Background tasks: epochs, stalled index builds, removal of dropped rows, sampling, and automatic table moves.
+    /// Background tasks: epochs, stalled index builds, removal of dropped rows, sampling, automatic table moves, and
+    /// the maintenance of replication slots.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -101,6 +103,11 @@ impl Database {
     /// The outcome of the last attempt to create an epoch here; `None` at durability 1.
     pub fn last_attempt(&self) -> Option<Attempt> {
         self.inner.durability.last_attempt()
+    }
+
+    /// The replication slots as of a few seconds ago. Only the leader of the first replica set has any.
+    pub fn slots(&self) -> Vec<SlotReport> {
+        self.inner.slots.read().clone()
     }
 
     /// For `dbStatus -epochs`.
@@ -221,6 +228,14 @@ impl storage::Database for Database {
 
     async fn past(&self, moment: storage::Moment) -> Result<Arc<dyn storage::Past>, Error> {
         self.inner.past(moment).await
+    }
+
+    async fn past_after(&self, after: u64) -> Result<Option<Arc<dyn storage::Past>>, Error> {
+        self.inner.past_after(after).await
+    }
+
+    fn history_id(&self, catalog: &Catalog) -> Result<u64, Error> {
+        self.inner.history_id(catalog)
     }
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {

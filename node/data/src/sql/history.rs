@@ -8,6 +8,7 @@ use quorate_sql::error::Error;
 use quorate_sql::storage::{self, Moment, Past};
 use quorate_txn::coordinator;
 use quorate_txn::protocol::{Epoch, Selection, SetId, Standing};
+use quorate_txn::traits::Sets as _;
 
 use crate::database::epochs::time_of;
 use crate::database::state::DatabaseState;
@@ -22,6 +23,28 @@ impl DatabaseState {
             Moment::Time(time) => Selection::Until(u64::try_from(time.saturating_sub(time_of(0)) / 1000).unwrap_or(0)),
         };
         let epoch = self.find_epochs(selection).await?.pop().ok_or_else(|| moment.is_not_kept())?;
+        self.at_epoch(epoch).await
+    }
+
+    /// See [`storage::Database::past_after`].
+    pub(crate) async fn past_after(self: &Arc<Self>, after: u64) -> Result<Option<Arc<dyn Past>>, Error> {
+        match self.epoch_after(after).await? {
+            Some(epoch) => self.at_epoch(epoch).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// See [`storage::Database::history_id`].
+    pub(crate) fn history_id(&self, catalog: &Catalog) -> Result<u64, Error> {
+        let (ended, intact) = (self.router.successions(), self.intact_sets.read());
+        // The upper half of a catalog's version counts the sets that had ended at its last recovery.
+        let earlier = ended.get(..(catalog.version() >> 32) as usize);
+        let earlier = earlier.ok_or_else(|| Error::retry("a replica set has been lost"))?;
+        let losses = earlier.iter().filter(|ended| !intact.contains(&ended.set)).count() as u64;
+        Ok(u64::from(self.number) << 32 | u64::from(self.lineage) << 16 | losses)
+    }
+
+    async fn at_epoch(self: &Arc<Self>, epoch: Epoch) -> Result<Arc<dyn Past>, Error> {
         let (_reader, known) = (self.coordinator.begin_at(&epoch), self.known_at(&epoch).await?);
         Ok(Arc::new(AtEpoch { database: self.clone(), epoch, known, _reader }))
     }

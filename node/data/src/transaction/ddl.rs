@@ -268,8 +268,9 @@ impl SessionTransaction {
         }
         let (base, merged) = (self.known.catalog.clone(), self.own_catalog());
         self.lock_descriptions(Vec::from_iter(merged.newly_shadowed(&base)), Vec::new()).await?;
-        let rows = self.encode_changes(&base, &merged.with_shadowed_renewed(&base))?;
-        let version = self.known.version.version + 1;
+        let (committed, version) = (merged.with_shadowed_renewed(&base), self.known.version.version + 1);
+        let rows = self.encode_changes(&base, &committed)?;
+        self.write_record_of_ddl(&base, &committed, version).await?;
         let changes = ChangeRow::encode(version, &rows.iter().map(|(id, _)| *id).collect());
         let release =
             self.ddl.releases_storage.then(|| (release_key(), Bytes::copy_from_slice(&version.to_be_bytes())));

@@ -14,6 +14,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_sql::error::Error;
 use quorate_sql::storage::Placement;
+use quorate_sql::storage::changes::STORAGE_IDS;
 use quorate_txn::coordinator::{Coordinator, Omissions, Options, TxnError};
 use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
@@ -96,7 +97,9 @@ impl SessionTransaction {
 
     /// Writes to one set. Deletions and repairs are never refused for lack of disk space.
     async fn put_in_set(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
-        if value.is_some() && self.access == Access::Open && !is_system_key(&key) {
+        // DELETE and DROP must work on a full disk, and write a change record too.
+        let is_logged = || quorate_sql::key::storage_id(&key).is_some_and(|id| STORAGE_IDS.contains(&id));
+        if value.is_some() && self.access == Access::Open && !is_system_key(&key) && !is_logged() {
             require_disk_space(set, &self.database.router)?;
         }
         self.txn.put(set, key, value, insert).await.map_err(self.fail())

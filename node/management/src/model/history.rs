@@ -15,6 +15,9 @@ pub struct History {
     pub loss_times: Vec<Millis>,
     /// Replica sets that were removed after all their rows had moved.
     pub drained: Vec<SetId>,
+    /// Replica sets that ended when the whole database was rolled back to an epoch. Written from feature level 4 on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rolled_back: Vec<SetId>,
     /// Set by a recovery, until a check finds no child rows without parents.
     pub orphans: Option<Orphans>,
 }

@@ -42,6 +42,9 @@ pub struct Role {
     /// BYPASSRLS; recorded from feature level 3 on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bypasses_row_security: bool,
+    /// REPLICATION; recorded from feature level 4 on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replicates: bool,
     /// LOGIN.
     pub login: bool,
     /// INHERIT.

@@ -103,6 +103,9 @@ pub struct DatabaseDirectory {
     /// The sets that will never answer again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub successions: Vec<Succession>,
+    /// Those of them that lost no commit of a complete epoch: they were drained, or rolled back with all others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub intact_sets: Vec<SetId>,
     /// Slots of those are still to be served again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovering: bool,
@@ -356,6 +359,8 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 has_lost_set: model.has_lost_set(database),
             }),
             successions: database.distribution.successions.clone(),
+            intact_sets: [&database.distribution.history.drained[..], &database.distribution.history.rolled_back]
+                .concat(),
             recovering: database.distribution.is_recovering(),
         })
         .collect()

@@ -36,6 +36,42 @@ pub struct LiveView {
     pub failed_epochs: BTreeSet<(DatabaseNumber, InstanceNumber)>,
     /// When the certificates of instances end, and what else these say of them.
     pub certificates: BTreeMap<InstanceNumber, (Millis, Vec<String>)>,
+    /// The replication slots of the databases that have any.
+    pub slots: BTreeMap<DatabaseNumber, Vec<SlotReport>>,
+}
+
+/// A replication slot, as the instance that maintains it reports it.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct SlotReport {
+    /// Its name in its database.
+    pub name: String,
+    /// A session uses it.
+    pub is_active: bool,
+    /// The size of the changes that its consumer has not acknowledged.
+    pub retained_bytes: u64,
+    /// `max_slot_wal_keep_size`, unless that is unlimited.
+    pub bytes_max: Option<u64>,
+    /// Why it was invalidated, as the end of a sentence.
+    pub loss: Option<String>,
+}
+
+impl SlotReport {
+    /// A warning if it is lost, or retains half of what it may.
+    pub(super) fn warning(&self) -> Option<String> {
+        let (name, remedy) = (&self.name, format!("SELECT pg_drop_replication_slot('{}')", self.name));
+        if let Some(cause) = &self.loss {
+            return Some(format!(
+                "replication slot {name} is lost because {cause}; its consumer must copy the tables again after: {remedy}"
+            ));
+        }
+        let most = self.bytes_max.filter(|most| self.retained_bytes > most / 2)?;
+        Some(format!(
+            "replication slot {name} retains {} of at most {} MiB, and is lost beyond that; run its consumer, raise \
+             max_slot_wal_keep_size, or drop it: {remedy}",
+            self.retained_bytes >> 20,
+            most >> 20
+        ))
+    }
 }
 
 /// An instance that does not answer.

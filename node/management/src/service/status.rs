@@ -9,7 +9,7 @@ mod view;
 use quorate_proto::admin as pb;
 
 use self::view::{DatabaseView, ObservedElement};
-use super::live::LiveView;
+use super::live::{LiveView, SlotReport};
 use crate::commands::Refused;
 use crate::model::{Database, Event, Instance, Millis, Model};
 
@@ -149,7 +149,15 @@ impl<'a> DatabaseView<'a> {
         let sets = self.sets(&seen);
         let counters = self.counters(&seen);
         let verdict = self.verdict(&seen, &sets);
+        let slots = self.live.slots.get(&self.database.number).map_or(&[][..], Vec::as_slice);
+        let shown = |slot: &SlotReport| pb::ReplicationSlot {
+            name: slot.name.clone(),
+            active: slot.is_active,
+            retained_bytes: slot.retained_bytes,
+            lost: slot.loss.is_some(),
+        };
         pb::DatabaseStatus {
+            replication_slots: slots.iter().map(shown).collect(),
             name: self.database.name.clone(),
             as_of_ms: self.live.now_ms,
             sequence: self.model.sequence,
@@ -170,6 +178,7 @@ impl<'a> DatabaseView<'a> {
                 .into_iter()
                 .chain(self.model.backup_warnings(self.database))
                 .chain(self.without_epochs())
+                .chain(slots.iter().filter_map(SlotReport::warning))
                 .chain(self.database.distribution.history.warning(&self.database.name))
                 .collect(),
             durability: self.durability(),

@@ -155,6 +155,8 @@ pub struct Breaks {
     pub at_rest: bool,
     /// Give who gets a lock early the row as it was before its last holder (rule 28).
     pub decided: bool,
+    /// Scan stamped rows without waiting for those that are only prepared (rule 32).
+    pub stamps: bool,
     /// Commit without checking the spans read.
     pub read_validation: bool,
     /// Forget the spans read once a prepare is validated.

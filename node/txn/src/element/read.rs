@@ -16,6 +16,7 @@ use super::proof::Proof;
 use super::state::{State, Wait, Woken};
 use super::{Leader, ReplicaSet};
 use crate::clock::{PHYSICAL_MS_MAX, Timestamp};
+use crate::protocol::stamped::{UNSTAMPED, may_hold_stamped};
 use crate::protocol::{
     Failure, LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, Refusal, Reply, SYSTEM_ROWS, Span, Term, TxnId,
     UNSETTLED, is_system_key,
@@ -256,7 +257,8 @@ impl ReplicaSet {
             let pending: Vec<Pending> = if self.options.breaks.wait_intents || state.prepared.is_empty() {
                 Vec::new()
             } else {
-                reads.iter().map(|read| Pending::find(&state, &span_of(read), snapshot, own)).collect()
+                let awaits_stamps = !self.options.breaks.stamps;
+                reads.iter().map(|read| Pending::find(&state, &span_of(read), snapshot, own, awaits_stamps)).collect()
             };
             (pending, own_staged)
         };
@@ -339,15 +341,21 @@ struct Pending {
     stagers: Vec<TxnId>,
     /// The first of these writes.
     staged: Option<Obstacle>,
+    /// A write whose final key is not known yet, and may lie anywhere in the range (rule 32, stamped writes).
+    unstamped: Option<Obstacle>,
 }
 
 impl Pending {
-    fn find(state: &State, span: &Span, snapshot: Timestamp, own: Option<TxnId>) -> Pending {
-        let found = state.intents.writers_in(span).filter(|owned| owned.at <= snapshot && Some(owned.txn) != own);
+    fn find(state: &State, span: &Span, snapshot: Timestamp, own: Option<TxnId>, awaits_stamps: bool) -> Pending {
+        let intents_in = |span| {
+            let found = state.intents.writers_in(span).filter(|owned| owned.at <= snapshot && Some(owned.txn) != own);
+            found.map(|owned| Obstacle { key: owned.key, txn: owned.txn })
+        };
         Pending {
-            intents: found.map(|owned| Obstacle { key: owned.key, txn: owned.txn }).collect(),
+            intents: intents_in(span).collect(),
             stagers: state.staged_intents(span, snapshot, own),
             staged: None,
+            unstamped: (awaits_stamps && may_hold_stamped(span)).then(|| intents_in(&UNSTAMPED).next()).flatten(),
         }
     }
 
@@ -357,7 +365,13 @@ impl Pending {
         let span = span_read(read, result);
         let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });
         let staged = self.staged.iter().filter(|obstacle| backwards || span.contains(&obstacle.key));
-        self.intents.iter().filter(|obstacle| span.contains(&obstacle.key)).chain(staged).next().cloned()
+        self.intents
+            .iter()
+            .filter(|obstacle| span.contains(&obstacle.key))
+            .chain(staged)
+            .chain(&self.unstamped)
+            .next()
+            .cloned()
     }
 }
 

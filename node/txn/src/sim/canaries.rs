@@ -94,6 +94,7 @@ fn canaries() -> Vec<Canary> {
         canary("31: also after a transfer", 6, &[Parents, Transfers], element(|b| b.tenure = true)),
         canary("31: an export is final", 283, &[Parents, Transfers, Deposed], element(|b| b.stale_locks = true)),
         canary("31: lost key shares are read", 415, &[Parents, NewIds, Deposed], coordinator(|b| b.key_shares = true)),
+        canary("32: prepared stamped rows are waited for", 1, &[Epochs, Slow], element(|b| b.stamps = true)),
         canary("13: deadlocks are found", 1, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 1, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 57, &[Slow], element(|b| b.read_locks = true)),

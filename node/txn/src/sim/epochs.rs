@@ -1,5 +1,6 @@
 //! Who makes epochs in a simulated world and reads them later, and the oracle of rule 20: whenever and however an epoch is read, it has the commits at
 //! or below its timestamp, which are all that were acknowledged before it was asked for; and the last two, and those that are held, can be read.
+//! Writers also leave a stamped row, and a scan at any consistent moment has exactly those committed by then (rule 32).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use super::history::{Key, Record, Told, Value};
 use super::workload::place;
 use super::world::{Feature, KEYS_A_SET, World, writer_of};
 use crate::clock::Timestamp;
-use crate::coordinator::{Coordinator, Options, TxnError};
+use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError};
+use crate::protocol::stamped::STAMPED_PREFIX;
 use crate::protocol::{Epoch, Selection, SetId};
 
 /// What was made and seen.
@@ -23,6 +25,8 @@ pub(crate) struct Chronicle {
     rows: Vec<(Timestamp, Key, Value)>,
     /// For a key and two epochs, the value at the later one if it was said to differ.
     changes: Vec<(Option<Timestamp>, Timestamp, Key, Option<Value>)>,
+    /// For a moment, the stamps and writers of the stamped rows that were found.
+    stamped: Vec<(Timestamp, BTreeSet<(u64, u32)>)>,
 }
 
 fn sets_of(world: &World) -> Vec<SetId> {
@@ -34,6 +38,11 @@ pub(crate) async fn keeper(world: Arc<World>, gateway: usize) {
     let (rng, coordinator) = (&world.rng, world.coordinator_of(gateway));
     for _ in 0..rng.within(2, 4) {
         tokio::time::sleep(rng.ms(0, 40)).await;
+        let mut reader = coordinator.begin(Options::default());
+        if let (Ok(true), Some(at)) = (reader.take_cut(&sets_of(&world)).await, reader.snapshot()) {
+            let _ = scan_stamped(&world, &mut reader, at).await;
+        }
+        drop(reader);
         let cutting = async {
             tokio::time::sleep(rng.ms(0, 40)).await;
             cut_power(&world);
@@ -95,6 +104,32 @@ async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result
         let value = writer_of(reader.get(set, &[bytes]).await?[0].as_ref());
         world.chronicle.lock().rows.push((epoch.at, key, value));
     }
+    scan_stamped(world, &mut reader, epoch.at).await
+}
+
+async fn scan_stamped(world: &World, reader: &mut Transaction, at: Timestamp) -> Result<(), TxnError> {
+    let mut found = BTreeSet::new();
+    for set in sets_of(world) {
+        // As a reader that has passed the provisional keys.
+        let mut next = Some(Bytes::from([&STAMPED_PREFIX[..], &1u64.to_be_bytes()].concat()));
+        while let Some(start) = next {
+            let end = Bytes::from_static(b"k");
+            let range = ScanRange {
+                start,
+                end,
+                reverse: false,
+                rows_max: 4,
+                bytes_max: 1 << 20,
+                program: None,
+                condition: None,
+            };
+            let page = reader.scan(set, &range).await?;
+            let stamp = |key: &Bytes| key[STAMPED_PREFIX.len()..].first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+            found.extend(page.rows.iter().map(|(key, value)| (stamp(key), writer_of(Some(value)).unwrap_or(0))));
+            next = page.resume;
+        }
+    }
+    world.chronicle.lock().stamped.push((at, found));
     Ok(())
 }
 
@@ -176,6 +211,13 @@ impl Chronicle {
         }
         if let Some(row) = self.rows.iter().find(|(at, key, value)| *value != value_at(*at, *key)) {
             return Err(format!("an epoch has another row than was committed: {row:?}"));
+        }
+        for (at, found) in &self.stamped {
+            let writers = history.iter().filter(|record| !record.writes.is_empty());
+            let stamps = writers.filter_map(|record| Some((stamp(record).filter(|stamp| *stamp <= at.0)?, record.txn)));
+            if !stamps.collect::<BTreeSet<_>>().eq(found) {
+                return Err(format!("the stamped rows at {at:?} are not those of the commits until then: {found:?}"));
+            }
         }
         for (since, at, key, said) in &self.changes {
             let (before, after) = (since.and_then(|since| value_at(since, *key)), value_at(*at, *key));

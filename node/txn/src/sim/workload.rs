@@ -11,6 +11,7 @@ use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
 use super::{batches, levels, parents};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
+use crate::protocol::stamped::unstamped_key;
 use crate::traits::{Programs, RowProgram};
 
 /// The one program that there is: the condition of searches.
@@ -315,6 +316,10 @@ impl Session {
             Ok(()) if world.rng.chance(3) => Err(TxnError::Cancelled),
             other => other,
         };
+        if let (Ok(()), Some((key, _))) = (&ended, self.writes.first().filter(|_| world.has(Feature::Epochs))) {
+            ended =
+                self.txn.put(place(*key).0, unstamped_key(&value(self.number)), Some(value(self.number)), false).await;
+        }
         if ended.is_ok() {
             let id = (!self.writes.is_empty()).then(|| self.txn.id());
             world.ids.lock().extend(id.map(|id| (id, self.number)));

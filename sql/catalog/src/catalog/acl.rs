@@ -204,6 +204,9 @@ pub struct DatabaseAcl {
     /// COMMENT ON DATABASE.
     #[serde(skip)]
     pub comment: Option<String>,
+    /// Transactions log their changes for replication slots. All DDL that creates an object reads this row.
+    #[serde(skip)]
+    pub captures_changes: bool,
 }
 
 impl Default for DatabaseAcl {
@@ -214,13 +217,14 @@ impl Default for DatabaseAcl {
             schema: Acl::for_all(Privileges::USAGE),
             defaults: Vec::new(),
             comment: None,
+            captures_changes: false,
         }
     }
 }
 
 impl DatabaseAcl {
     /// Under which it is stored, below those of all relations.
-    pub(super) const ID: u32 = 1;
+    pub const ID: u32 = 1;
 
     /// Whether it has default privileges for routines, which binaries below feature level 3 cannot decode.
     pub(super) fn names_routines(&self) -> bool {
@@ -236,7 +240,8 @@ impl DatabaseAcl {
         let all =
             Vec::from_iter([&self.database, &self.schema].into_iter().chain(self.defaults.iter().map(|(_, acl)| acl)));
         let of = |acl: &&Acl| (acl.withheld, acl.grants.iter().map(|it| (it.grantable, it.by.clone())).collect());
-        (self.comment.is_some() || all.iter().any(|acl| acl.needs_level_4())).then(|| all.iter().map(of).collect())
+        (self.comment.is_some() || self.captures_changes || all.iter().any(|acl| acl.needs_level_4()))
+            .then(|| all.iter().map(of).collect())
     }
 
     /// The reverse of [`DatabaseAcl::extension`].

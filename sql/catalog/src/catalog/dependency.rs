@@ -59,7 +59,7 @@ impl Catalog {
             add(Part::Whole, Address::whole(schema.id), Normal);
         }
         match object {
-            Object::Schema(_) | Object::Extension(_) => {}
+            Object::Schema(_) | Object::Extension(_) | Object::Publication(_) => {}
             Object::Routine(routine) => {
                 let types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
                 let types = types.filter_map(|ty| Some(Address::whole(ty.definition(self)?.object.id())));
@@ -80,6 +80,13 @@ impl Catalog {
                 self.shape_references(table, false, &mut add);
                 table.parent.iter().for_each(|parent| add(Part::Whole, Address::whole(parent.table), Automatic));
                 table.inheritance.parents.iter().for_each(|parent| add(Part::Whole, Address::whole(*parent), Normal));
+                for membership in &table.memberships {
+                    let own = Part::Membership(membership.id);
+                    add(own, Address::whole(membership.publication), Automatic);
+                    for id in membership.used_columns(table) {
+                        add(own, Address { object: table.id, part: Part::Column(id) }, Normal);
+                    }
+                }
                 for trigger in &table.triggers {
                     let own = Part::Trigger(trigger.id);
                     if trigger.built_in().is_none() {
@@ -145,6 +152,7 @@ fn edges_to_own_parts(table: &Table) -> Vec<Dependency> {
     table.view.iter().for_each(|_| add(Part::Query, Part::Whole, Internal));
     table.triggers.iter().for_each(|trigger| add(Part::Trigger(trigger.id), Part::Whole, Automatic));
     table.policies.iter().for_each(|policy| add(Part::Policy(policy.id), Part::Whole, Automatic));
+    table.memberships.iter().for_each(|membership| add(Part::Membership(membership.id), Part::Whole, Automatic));
     for column in table.columns.iter().filter(|column| column.default.is_some()) {
         let kind = if column.generated.is_some() { Internal } else { Automatic };
         add(Part::Default(column.id), Part::Column(column.id), kind);

@@ -12,7 +12,8 @@ use quorate_levels::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DatabaseAcl, Extension, Role, Routine, Schema, SchemaName, Sequence, Statistics, Table, TypeDefinition, oids,
+    DatabaseAcl, Extension, Publication, Role, Routine, Schema, SchemaName, Sequence, Statistics, Table,
+    TypeDefinition, oids,
 };
 use crate::corrections::Semantics;
 use crate::error::Error;
@@ -57,6 +58,8 @@ pub enum Description {
     Extension(Extension),
     /// A function or a procedure.
     Routine(Box<Routine>),
+    /// A publication, without its tables.
+    Publication(Publication),
 }
 
 /// The schemas, tables and sequences whose names hash to one id ([`oids::name_row`]).
@@ -124,6 +127,7 @@ impl Description {
             Description::Type(definition) => definition.shape.id,
             Description::Extension(extension) => extension.id,
             Description::Routine(routine) => routine.id,
+            Description::Publication(publication) => publication.id,
         }
     }
 
@@ -146,7 +150,10 @@ impl Description {
             Description::Statistics(_) => Some("ANALYZE"),
             Description::Acl(_) => Some("a privilege"),
             Description::Schema(_) | Description::InitialSchemaDropped | Description::Names(_) => None,
-            Description::Type(_) | Description::Extension(_) | Description::Routine(_) => None,
+            Description::Type(_)
+            | Description::Extension(_)
+            | Description::Routine(_)
+            | Description::Publication(_) => None,
         }
     }
 
@@ -158,6 +165,7 @@ impl Description {
             Description::Statistics(_) => return None,
             Description::Acl(acl) => return acl.names_routines().then_some("a default privilege on functions"),
             Description::Routine(_) => return Some("a function or procedure"),
+            Description::Publication(_) => return Some("a publication"),
             Description::Type(_) => return Some("a user-defined type"),
             Description::Extension(_) => return Some("an extension"),
             Description::Schema(_) | Description::InitialSchemaDropped | Description::Names(_) => {
@@ -193,8 +201,11 @@ impl Description {
             Ok(Description::Routine(routine)) if routine.composition.is_some() => {
                 return Feature::AggregatesAndOperators.level();
             }
+            Ok(Description::Publication(_)) => return Feature::LogicalReplication.level(),
             _ => return to_decode,
         };
+        let has_identity = table.replica_identity != Default::default();
+        let to_decode = if has_identity { Feature::LogicalReplication.level() } else { to_decode };
         let has_exclusion = table.indexes.iter().any(|index| index.role == Role::Exclusion);
         let to_decode = if has_exclusion { Feature::ExclusionConstraints.level() } else { to_decode };
         let to_decode = if table.is_in_inheritance_tree() { Feature::Inheritance.level() } else { to_decode };
@@ -223,8 +234,9 @@ impl Description {
             Description::Type(definition) => descriptor::encode_type(definition),
             Description::Extension(extension) => descriptor::encode_extension(extension),
             Description::Routine(routine) => descriptor::encode_routine(routine),
+            Description::Publication(publication) => descriptor::encode_publication(publication),
             Description::Acl(acl) => match acl.extension() {
-                Some(extension) => write(EXTENDED_ACL, &(acl, extension, &acl.comment)),
+                Some(extension) => write(EXTENDED_ACL, &(acl, extension, &acl.comment, acl.captures_changes)),
                 None => write(ACL, acl),
             },
             Description::Statistics(statistics) => write(STATISTICS, statistics),
@@ -249,6 +261,7 @@ impl Description {
                 let acl = take::<DatabaseAcl>(&mut bytes)?.extended(take(&mut bytes)?);
                 Description::Acl(DatabaseAcl {
                     comment: if bytes.is_empty() { None } else { take(&mut bytes)? },
+                    captures_changes: !bytes.is_empty() && take(&mut bytes)?,
                     ..acl
                 })
             }

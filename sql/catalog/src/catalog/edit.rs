@@ -16,7 +16,7 @@ const KEY_COLUMNS_MAX: usize = 32;
 pub enum ExpressionKind {
     /// A default or a generated column, which is converted to this type.
     Value(Type),
-    /// A check, or the key or predicate of an index or a partitioned table.
+    /// A check, a row filter, or the key or predicate of an index or a partitioned table.
     OverRow,
     /// WHEN, over OLD and NEW.
     TriggerCondition,
@@ -57,6 +57,9 @@ impl Table {
             parent: None,
             inheritance: Default::default(),
             not_null_names: Default::default(),
+            replica_identity: Default::default(),
+            memberships: Vec::new(),
+            is_captured: false,
         }
     }
 
@@ -70,7 +73,9 @@ impl Table {
         });
         let partition_keys = self.partitioning.iter_mut().flat_map(|it| &mut Arc::make_mut(it).keys);
         let checks = self.checks.iter_mut().map(|check| &mut check.expression);
-        let over_row = checks.chain(of_indexes).chain(partition_keys.filter_map(|key| text(&mut key.source)));
+        let filters = self.memberships.iter_mut().filter_map(|membership| membership.filter.as_mut());
+        let over_row =
+            checks.chain(filters).chain(of_indexes).chain(partition_keys.filter_map(|key| text(&mut key.source)));
         let values = self
             .columns
             .iter_mut()

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Acl, Description, Extension, Routine, Schema, SchemaName, Sequence, Table, TypeDefinition};
+use super::{Acl, Description, Extension, Publication, Routine, Schema, SchemaName, Sequence, Table, TypeDefinition};
 use crate::parse::privileges::ObjectKind;
 
 /// An object of any kind.
@@ -18,6 +18,7 @@ pub enum Object {
     Type(Arc<TypeDefinition>),
     Extension(Arc<Extension>),
     Routine(Arc<Routine>),
+    Publication(Arc<Publication>),
 }
 
 /// An object as a whole, or one of its parts by that part's id.
@@ -31,6 +32,8 @@ pub enum Part {
     Constraint(u32),
     Trigger(u32),
     Policy(u32),
+    /// A table's entry in a publication.
+    Membership(u32),
     /// The query of a view. The view cannot exist without it.
     Query,
 }
@@ -60,6 +63,7 @@ impl Object {
             Object::Type(definition) => definition.shape.id,
             Object::Extension(extension) => extension.id,
             Object::Routine(routine) => routine.id,
+            Object::Publication(publication) => publication.id,
         }
     }
 
@@ -71,6 +75,7 @@ impl Object {
             Object::Type(_) => ObjectKind::Type,
             Object::Extension(_) => ObjectKind::Extension,
             Object::Routine(routine) => routine.object_kind(),
+            Object::Publication(_) => ObjectKind::Publication,
         }
     }
 
@@ -82,13 +87,14 @@ impl Object {
             Object::Type(definition) => &definition.shape.name,
             Object::Extension(extension) => &extension.name,
             Object::Routine(routine) => &routine.name,
+            Object::Publication(publication) => &publication.name,
         }
     }
 
-    /// The schema that contains it; `None` for a schema, and for an extension in `pg_catalog`.
+    /// The schema that contains it; `None` for a schema, a publication, and for an extension in `pg_catalog`.
     pub fn schema(&self) -> Option<&SchemaName> {
         match self {
-            Object::Schema(_) => None,
+            Object::Schema(_) | Object::Publication(_) => None,
             Object::Table(table) => Some(&table.schema),
             Object::Sequence(sequence) => Some(&sequence.schema),
             Object::Type(definition) => Some(&definition.shape.schema),
@@ -106,6 +112,7 @@ impl Object {
             Object::Type(definition) => &definition.shape.acl,
             Object::Extension(extension) => &extension.acl,
             Object::Routine(routine) => &routine.acl,
+            Object::Publication(publication) => &publication.acl,
         }
     }
 
@@ -117,6 +124,7 @@ impl Object {
             Object::Type(definition) => &definition.shape.comments,
             Object::Extension(extension) => &extension.comments,
             Object::Routine(routine) => &routine.comments,
+            Object::Publication(publication) => &publication.comments,
         }
     }
 
@@ -125,7 +133,11 @@ impl Object {
         match self {
             Object::Table(table) => Some(table),
             Object::Type(definition) => Some(&definition.shape),
-            Object::Schema(_) | Object::Sequence(_) | Object::Extension(_) | Object::Routine(_) => None,
+            Object::Schema(_)
+            | Object::Sequence(_)
+            | Object::Extension(_)
+            | Object::Routine(_)
+            | Object::Publication(_) => None,
         }
     }
 
@@ -138,6 +150,7 @@ impl Object {
             Object::Type(definition) => Description::Type((**definition).clone()),
             Object::Extension(extension) => Description::Extension((**extension).clone()),
             Object::Routine(routine) => Description::Routine(Box::new((**routine).clone())),
+            Object::Publication(publication) => Description::Publication((**publication).clone()),
         }
     }
 }
@@ -162,6 +175,7 @@ impl Table {
             Part::Constraint(id) => self.constraints().any(|constraint| constraint.id() == id),
             Part::Trigger(id) => self.triggers.iter().any(|trigger| trigger.id == id),
             Part::Policy(id) => self.policies.iter().any(|policy| policy.id == id),
+            Part::Membership(id) => self.memberships.iter().any(|membership| membership.id == id),
             Part::Query => self.view.is_some(),
         }
     }

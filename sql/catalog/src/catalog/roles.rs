@@ -28,6 +28,8 @@ pub struct GridRole {
     pub creates_databases: bool,
     /// BYPASSRLS.
     pub bypasses_row_security: bool,
+    /// REPLICATION.
+    pub replicates: bool,
     /// LOGIN.
     pub login: bool,
     /// INHERIT.
@@ -184,6 +186,11 @@ impl Rights {
         self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.bypasses_row_security)
     }
 
+    /// Whether it may use replication slots, which show all rows whatever their privileges and policies.
+    pub fn replicates(&self) -> bool {
+        self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.replicates)
+    }
+
     /// Those of another role; PUBLIC's for `public`. In an open grid anybody may be asked about. Errors: 42704.
     pub fn of(&self, name: &str) -> Result<Rights, Error> {
         let mut other = Rights::new(self.roles.clone(), name, &self.session_user);
@@ -209,7 +216,8 @@ impl Rights {
     /// Whether it may change another role, or say who is a member of it, by its attributes.
     pub fn manages(&self, role: &str) -> bool {
         // Otherwise CREATEROLE would lead to a superuser's rights, or to the data of all roles.
-        let is_privileged = |name: &String| self.roles.all.get(name).is_none_or(|role| role.superuser);
+        let is_privileged =
+            |name: &String| self.roles.all.get(name).is_none_or(|role| role.superuser || role.replicates);
         self.is_superuser || (self.creates_roles() && !self.roles.above(role, false).iter().any(is_privileged))
     }
 

@@ -36,6 +36,9 @@ fn name_rows_of(object: &Object) -> Vec<u32> {
         // Its name is unique in the database, and is also the name of its type.
         return ["", extension.schema_name()].map(|schema| oids::name_row(schema, Some(&extension.name))).into();
     }
+    if let Object::Publication(publication) = object {
+        return vec![oids::name_row("", Some(&publication.name))];
+    }
     let Some(schema) = object.schema() else { return vec![oids::name_row(object.name(), None)] };
     let mut rows = vec![oids::name_row(&schema.name, Some(object.name()))];
     if let Object::Table(table) = object {
@@ -64,6 +67,7 @@ impl Catalog {
             types: Default::default(),
             routines: Default::default(),
             extensions: Default::default(),
+            publications: Default::default(),
             constraints: Default::default(),
             parts: Default::default(),
             name_rows: Default::default(),
@@ -183,6 +187,7 @@ impl Catalog {
             Description::Type(definition) => self.insert_object(Object::Type(Arc::new(definition))),
             Description::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
             Description::Routine(routine) => self.insert_object(Object::Routine(routine.into())),
+            Description::Publication(publication) => self.insert_object(Object::Publication(Arc::new(publication))),
             Description::Statistics(TableStatistics { table, by_index }) => {
                 let Some(mut table) = self.table_by_id(table).map(|table| Table::clone(table)) else { return };
                 for index in &mut table.indexes {
@@ -233,6 +238,7 @@ impl Catalog {
             Object::Type(it) => self.types.insert_mut((it.shape.schema.id, it.shape.name.clone(), id), ()),
             Object::Routine(it) => self.routines.insert_mut((it.schema.id, it.name.clone(), id), ()),
             Object::Extension(extension) => self.extensions.insert_mut(extension.name.clone(), id),
+            Object::Publication(publication) => self.publications.insert_mut(publication.name.clone(), id),
         }
         if let Some(shape) = object.shape() {
             for constraint in shape.constraints() {
@@ -257,6 +263,7 @@ impl Catalog {
             Object::Type(_) => self.types.remove_mut(&key),
             Object::Routine(_) => self.routines.remove_mut(&key),
             Object::Extension(_) => self.extensions.remove_mut(object.name()),
+            Object::Publication(_) => self.publications.remove_mut(object.name()),
         };
         if let Some(table) = object.shape() {
             for index in table.visible_indexes() {

@@ -39,6 +39,7 @@ impl View {
                 Kind::Int(least, greatest) => ("integer", Some((least, greatest)), &[][..]),
                 Kind::Real(least, greatest) => ("real", Some((least.into(), greatest.into())), &[][..]),
                 Kind::Milliseconds | Kind::Kilobytes => ("integer", Some((0, i64::from(i32::MAX))), &[][..]),
+                Kind::Megabytes => ("integer", Some((-1, i64::from(i32::MAX))), &[][..]),
                 Kind::Seconds => ("integer", Some((0, super::known::SECONDS_MAX.into())), &[][..]),
                 Kind::Word(words) => ("enum", None, words),
                 Kind::Text | Kind::TextSearchConfig | Kind::Name | Kind::Format | Kind::Encoding | Kind::Fixed => {

@@ -23,6 +23,8 @@ pub(super) enum Kind {
     Milliseconds,
     /// An amount of memory, kept in kilobytes; a number without a unit is that already.
     Kilobytes,
+    /// A size, or -1 for no limit; a number without a unit is in megabytes.
+    Megabytes,
     /// Whole seconds, at most as many as Linux takes for keep-alive.
     Seconds,
     /// One of these words.
@@ -360,7 +362,7 @@ pub(super) static KNOWN: &[Known] = &[
 
 /// Whether only superusers may change a setting, as in PostgreSQL.
 pub fn needs_superuser(name: &str) -> bool {
-    ["lc_messages", "log_statement", "plpgsql.variable_conflict", "session_replication_role"]
+    ["lc_messages", "log_statement", "max_slot_wal_keep_size", "plpgsql.variable_conflict", "session_replication_role"]
         .iter()
         .any(|known| known.eq_ignore_ascii_case(name))
 }

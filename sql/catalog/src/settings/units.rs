@@ -17,6 +17,19 @@ pub(super) fn kilobytes(text: &str) -> Option<i64> {
     Some((number.trim().parse::<f64>().ok()? * 1024_f64.powi(power)).round_ties_even() as i64)
 }
 
+/// `10GB`, `100`, `-1` in megabytes, rounded.
+pub(super) fn megabytes(text: &str) -> Option<i64> {
+    let with_unit = || kilobytes(text).map(|size| (size as f64 / 1024.0).round_ties_even() as i64);
+    text.trim().parse().ok().or_else(with_unit).filter(|size| (-1..=i32::MAX.into()).contains(size))
+}
+
+/// As PostgreSQL prints sizes: in the largest unit that fits.
+pub(super) fn print_megabytes(value: i64) -> String {
+    let mut units = [(1 << 20, "TB"), (1 << 10, "GB"), (1, "MB")].into_iter();
+    let fitting = units.find(|(size, _)| value > 0 && value % size == 0);
+    fitting.map_or(value.to_string(), |(size, unit)| format!("{}{unit}", value / size))
+}
+
 /// `5s`, `100`, `1min`, `1.5h` in milliseconds.
 pub(super) fn milliseconds(text: &str) -> Option<u64> {
     let text = text.trim();

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Placement;
+use super::changes::{self, CHUNKS, HISTORY, PLACE_OF_HISTORY, RECORDS};
 use super::system_rows::{
-    BUILDS, COUNTERS, DEFAULTS, EPOCHS, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS, PLACE_OF_BUILDS, PLACE_OF_NOTIFICATIONS,
+    BUILDS, COUNTERS, DEFAULTS, EPOCHS, FEED_HEAD, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS, PLACE_OF_BUILDS,
+    PLACE_OF_NOTIFICATIONS, REPLICATION_SLOTS,
 };
 use crate::catalog::{Catalog, Index, Table, split_entry_value};
 use crate::error::Error;
@@ -26,6 +28,7 @@ enum Kind {
     Entries(Arc<Table>, Box<Index>),
     Counters,
     Locks,
+    Changes,
     Fixed(Placement),
 }
 
@@ -34,7 +37,7 @@ impl Extent {
     pub fn is_duplicate(&self) -> bool {
         match &self.0 {
             Kind::Rows(table) | Kind::Entries(table, _) => Placement::of_all(table) == Placement::Duplicate,
-            Kind::Counters | Kind::Locks => false,
+            Kind::Counters | Kind::Locks | Kind::Changes => false,
             Kind::Fixed(placement) => *placement == Placement::Duplicate,
         }
     }
@@ -54,6 +57,7 @@ impl Extent {
                 let name = key.get(key::STORAGE_ID_LENGTH..key::STORAGE_ID_LENGTH + LOCK_NAME_BYTES);
                 Ok(Placement::Slot(key::slot_of_bytes(name.unwrap_or_default())))
             }
+            Kind::Changes => changes::placement(key),
             Kind::Fixed(placement) => Ok(*placement),
         }
     }
@@ -97,6 +101,11 @@ impl Extents {
             (LOCKS, Kind::Locks),
             (NOTIFICATIONS, Kind::Fixed(PLACE_OF_NOTIFICATIONS)),
             (DEFAULTS, Kind::Fixed(Placement::Duplicate)),
+            (REPLICATION_SLOTS, Kind::Fixed(Placement::Duplicate)),
+            (FEED_HEAD, Kind::Fixed(Placement::Duplicate)),
+            (RECORDS, Kind::Changes),
+            (CHUNKS, Kind::Changes),
+            (HISTORY, Kind::Fixed(PLACE_OF_HISTORY)),
         ];
         for old in catalog.tables() {
             let twins = old.successor.as_ref().map(|successor| successor.table(old));

@@ -23,6 +23,9 @@ const GATE: u8 = 2;
 pub(super) const NOTIFICATIONS: u32 = 20;
 pub(super) const PLACE_OF_NOTIFICATIONS: Placement = Placement::Slot(0);
 pub(super) const DEFAULTS: u32 = 21;
+/// The storage id of [`SystemRow::replication_slot`].
+pub const REPLICATION_SLOTS: u32 = 22;
+pub(super) const FEED_HEAD: u32 = 23;
 
 pub struct SystemRow {
     pub placement: Placement,
@@ -79,6 +82,16 @@ impl SystemRow {
     /// The settings that sessions begin with.
     pub fn defaults() -> SystemRow {
         SystemRow::new(Placement::Duplicate, DEFAULTS, &[])
+    }
+
+    /// A replication slot. Every replica set has it, so that it can be reported as lost after an eviction.
+    pub fn replication_slot(name: &str) -> SystemRow {
+        SystemRow::new(Placement::Duplicate, REPLICATION_SLOTS, name.as_bytes())
+    }
+
+    /// The bounds of the retained change records.
+    pub fn feed_head() -> SystemRow {
+        SystemRow::new(Placement::Duplicate, FEED_HEAD, &[])
     }
 
     pub async fn read<T: DeserializeOwned>(

@@ -90,7 +90,9 @@ fn may_wait(name: &str) -> bool {
         rest,
         "cancel_backend" | "terminate_backend" | "blocking_pids" | "stat_statements_reset" | "stat_get_numscans"
     );
-    takes_lock || is_size || asks_gateways || matches!(rest, "sequence_last_value" | "get_sequence_data")
+    let uses_feed =
+        super::changes_replication(name) || rest.starts_with("current_wal_") || rest.starts_with("logical_slot_");
+    takes_lock || is_size || asks_gateways || uses_feed || matches!(rest, "sequence_last_value" | "get_sequence_data")
 }
 
 /// The error for a call of a function or aggregate that cannot be resolved.

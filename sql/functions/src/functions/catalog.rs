@@ -141,6 +141,7 @@ pub(super) fn object_comment(context: Context<'_>, a: &[Value]) -> Result<Value>
             ),
             ("pg_policy", catalog.policy(oid).map(|(table, _)| Address { object: table.id, part: Part::Policy(oid) })),
             ("pg_extension", catalog.extensions().find(|it| it.id == oid).map(|_| Address::whole(oid))),
+            ("pg_publication", catalog.publication_by_id(oid).map(|_| Address::whole(oid))),
             ("pg_constraint", constraint.map(|(object, part)| Address { object, part })),
         ];
         let mut asked = candidates.into_iter().filter(|(table, _)| listed_in.is_none_or(|name| name == *table));
@@ -179,7 +180,7 @@ pub(super) fn function_arguments(_: Context<'_>, a: &[Value]) -> Result<Value> {
 
 /// `pg_relation_is_publishable(regclass)`: whether it is a table of the user's.
 pub(super) fn is_publishable(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    Ok(Value::Bool(table(context, Some(oid(&a[0]))).is_some()))
+    Ok(Value::Bool(table(context, Some(oid(&a[0]))).is_some_and(|table| table.is_publishable())))
 }
 
 /// `pg_size_pretty(size)`

@@ -63,6 +63,7 @@ const LEVEL_4: &[&[Definition]] = &[
     super::json::LEVEL_4,
     super::jsonpath::sql_json::DEFINITIONS,
     super::server::DEFINITIONS,
+    super::replication::DEFINITIONS,
     super::uuids::DEFINITIONS,
     super::fuzzy_match::DEFINITIONS,
     super::row_versions::DEFINITIONS,

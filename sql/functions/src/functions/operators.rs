@@ -65,6 +65,7 @@ pub(super) const COMPARISONS: &[Definition] = &[
     comparable("=(bit, bit) -> bool"),
     comparable("=(varbit, varbit) -> bool"),
     comparable("=(tid, tid) -> bool"),
+    comparable("=(pg_lsn, pg_lsn) -> bool"),
     comparable("=(timetz, timetz) -> bool"),
     comparable("=(citext, citext) -> bool"),
     comparable("=(hstore, hstore) -> bool"),

@@ -1,6 +1,4 @@
 //! The functions with which administration and monitoring tools ask about the server.
-//!
-//! There is no write-ahead log in PostgreSQL's sense, so its positions are NULL. Their type is `text`.
 
 use super::FunctionSig;
 use super::registry::definition::{Definition, function, typed};
@@ -20,20 +18,15 @@ pub(super) const DEFINITIONS: &[Definition] = &[
     // The configuration is read only at the start.
     function("pg_conf_load_time() -> timestamptz", start_time).stable(),
     function("pg_is_wal_replay_paused() -> bool", always_false).volatile(),
-    function("pg_current_wal_lsn() -> text", null).volatile(),
-    function("pg_current_wal_insert_lsn() -> text", null).volatile(),
-    function("pg_current_wal_flush_lsn() -> text", null).volatile(),
-    function("pg_last_wal_receive_lsn() -> text", null).volatile(),
-    function("pg_last_wal_replay_lsn() -> text", null).volatile(),
+    function("pg_last_wal_receive_lsn() -> pg_lsn", null).volatile(),
+    function("pg_last_wal_replay_lsn() -> pg_lsn", null).volatile(),
     function("pg_last_xact_replay_timestamp() -> timestamptz", null).volatile(),
-    function("pg_wal_lsn_diff(text, text) -> numeric", position_difference),
     typed("pg_get_sequence_data(sequence_oid regclass) -> (last_value int8, is_called bool)", super::sequences::data)
         .volatile(),
     function("pg_current_logfile() -> text", null).volatile(),
     function("pg_relation_filenode(regclass) -> oid", null).stable(),
     function("pg_relation_filepath(regclass) -> text", null).stable(),
     function("pg_column_compression(any) -> text", null).stable(),
-    function("pg_get_replica_identity_index(regclass) -> regclass", null).stable(),
     // Statistics are read anew by every statement.
     function("pg_stat_clear_snapshot() -> text", |_, _| Ok(Value::text(""))).volatile(),
     function("pg_stat_force_next_flush() -> text", |_, _| Ok(Value::text(""))).volatile(),
@@ -63,17 +56,6 @@ fn start_time(context: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {
 
 fn extensions(_: &dyn EvalContext, function: &FunctionSig, _: &[Value]) -> Result<Value, Error> {
     Ok(function.rows(AVAILABLE_EXTENSIONS.map(|it| vec![it.name.into(), it.version.into(), it.comment.into()])))
-}
-
-fn position_difference(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
-    let position = |value: &Value| {
-        let (written, half) = (text(value)?, |digits| u32::from_str_radix(digits, 16).ok().map(i128::from));
-        written.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?)).ok_or_else(|| {
-            let message = format!("invalid input syntax for type pg_lsn: \"{written}\"");
-            Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
-        })
-    };
-    Numeric::new(position(&a[0])? - position(&a[1])?, 0).map(Value::Numeric)
 }
 
 fn size_in_bytes(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {

@@ -11,10 +11,8 @@ use super::{Reader, Stop};
 use crate::error::Error;
 
 /// First words of actions that PostgreSQL has and this does not.
-const REFUSED: &[&str] = &[
-    "ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "NO", "NOT", "OF", "REPLICA", "RESET",
-    "SET",
-];
+const REFUSED: &[&str] =
+    &["ATTACH", "CLUSTER", "DEPENDS", "DETACH", "DISABLE", "ENABLE", "FORCE", "NO", "NOT", "OF", "RESET", "SET"];
 
 impl Reader<'_> {
     /// What follows ALTER and the kind.
@@ -139,6 +137,8 @@ impl Reader<'_> {
             AlterOperation::SetUnlogged(is_unlogged)
         } else if let Some(options) = self.parameter_action()? {
             AlterOperation::SetOptions(options)
+        } else if self.words(&["REPLICA", "IDENTITY"]) {
+            AlterOperation::ReplicaIdentity(self.replica_identity()?)
         } else if self.word("INHERIT") {
             AlterOperation::Inherit(self.table_name()?)
         } else if self.words(&["NO", "INHERIT"]) {

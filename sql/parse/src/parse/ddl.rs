@@ -5,6 +5,7 @@ mod hints;
 mod index_method;
 mod partition;
 mod policy;
+mod publication;
 mod routine;
 mod schema;
 mod trigger;
@@ -14,6 +15,7 @@ mod view;
 pub use index_method::{AccessMethod, IndexMethod, option_list};
 pub use partition::{PartitionAction, PartitionBound, PartitionBy, PartitionOf, PartitionStrategy, RangeLimit};
 pub use policy::{PolicyAction, PolicyClauses, PolicyCommand};
+pub use publication::{PublicationAction, PublicationStatement, PublishedObjects, PublishedTable, ReplicaIdentity};
 pub use routine::{
     CreateAggregate, CreateOperator, CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType,
     RoutineAction, RoutineBody, RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility,
@@ -137,6 +139,7 @@ pub enum Change {
         name: String,
         action: PolicyAction,
     },
+    Publication(PublicationStatement),
     CreateView(Box<CreateView>),
     /// REFRESH MATERIALIZED VIEW. Unlike an index build, it may run CONCURRENTLY in a transaction block.
     Refresh {
@@ -159,6 +162,7 @@ pub enum CommentTarget {
     Routine(RoutineName),
     Trigger(TableName, String),
     Policy(TableName, String),
+    Publication(String),
 }
 
 /// What shares the names of a schema.
@@ -447,6 +451,7 @@ pub enum AlterOperation {
     NoInherit(TableName),
     /// A new distribution; `None` for DISTRIBUTE BY DEFAULT. A hash without columns is that of the rows' key.
     Distribute(Option<DistributeBy>),
+    ReplicaIdentity(ReplicaIdentity<String>),
     /// SET UNLOGGED or SET LOGGED.
     SetUnlogged(bool),
     /// `SET (…)` of storage parameters, or `RESET (…)` for the ones without a value.

@@ -99,6 +99,7 @@ pub enum ObjectKind {
     /// In default privileges it stands for procedures too.
     Function,
     Procedure,
+    Publication,
 }
 
 impl ObjectKind {
@@ -111,6 +112,7 @@ impl ObjectKind {
             ObjectKind::Database => "database",
             ObjectKind::Type => "type",
             ObjectKind::Extension => "extension",
+            ObjectKind::Publication => "publication",
             ObjectKind::Function => "function",
             ObjectKind::Procedure => "procedure",
         }
@@ -126,7 +128,7 @@ impl ObjectKind {
             ObjectKind::Schema => P::USAGE | P::CREATE,
             ObjectKind::Database => P::CREATE | P::TEMPORARY | P::CONNECT,
             ObjectKind::Type => P::USAGE,
-            ObjectKind::Extension => P::default(),
+            ObjectKind::Extension | ObjectKind::Publication => P::default(),
             ObjectKind::Function | ObjectKind::Procedure => P::EXECUTE,
         }
     }

@@ -20,8 +20,11 @@ const REFUSED: &[(&[&str], &str, &str)] = &[
     (&["CREATE", "LANGUAGE"], "CREATE LANGUAGE", "Use sql or plpgsql."),
     (&["CREATE", "TRUSTED"], "CREATE LANGUAGE", "Use sql or plpgsql."),
     (&["CREATE", "PROCEDURAL"], "CREATE LANGUAGE", "Use sql or plpgsql."),
-    (&["CREATE", "PUBLICATION"], "CREATE PUBLICATION", NO_HINT),
-    (&["CREATE", "SUBSCRIPTION"], "CREATE SUBSCRIPTION", NO_HINT),
+    (
+        &["CREATE", "SUBSCRIPTION"],
+        "CREATE SUBSCRIPTION",
+        "To follow a PostgreSQL database, use quorate migrate --follow.",
+    ),
     (&["CREATE", "CAST"], "CREATE CAST", NO_HINT),
     (&["CREATE", "COLLATION"], "CREATE COLLATION", NO_HINT),
     (&["CREATE", "TABLESPACE"], "CREATE TABLESPACE", NO_HINT),

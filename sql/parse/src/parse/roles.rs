@@ -96,10 +96,9 @@ pub struct RoleOptions {
     pub inherits: Option<bool>,
     pub creates_databases: Option<bool>,
     pub bypasses_row_security: Option<bool>,
+    pub replicates: Option<bool>,
     /// CONNECTION LIMIT -1, which has no effect.
     pub has_connection_limit: bool,
-    /// NOREPLICATION, which has no effect.
-    pub has_superuser_option: bool,
     pub verifier: Option<Option<Verifier>>,
     pub valid_until: Option<String>,
     pub in_roles: Vec<String>,
@@ -182,6 +181,7 @@ impl Reader<'_> {
                 ("CREATEROLE", &mut options.creates_roles),
                 ("CREATEDB", &mut options.creates_databases),
                 ("BYPASSRLS", &mut options.bypasses_row_security),
+                ("REPLICATION", &mut options.replicates),
                 ("LOGIN", &mut options.login),
                 ("INHERIT", &mut options.inherits),
             ];
@@ -211,15 +211,9 @@ impl Reader<'_> {
                     .into());
                 }
                 options.has_connection_limit = true;
-            } else if options.superuser == Some(true) && self.word("REPLICATION") {
-                // In PostgreSQL it adds nothing to SUPERUSER, and pg_dumpall writes both for the first superuser.
-            } else if self.sees("REPLICATION") {
-                return Err(Error::unsupported("a role with REPLICATION", "Leave it out.").into());
             } else if text_of(&self.parser.peek_token_ref().token).is_some() {
                 // The usual error would quote it.
                 return Err(Error::syntax("a string in role options must follow PASSWORD or VALID UNTIL").into());
-            } else if self.word("NOREPLICATION") {
-                options.has_superuser_option = true;
             } else {
                 return self.unexpected();
             }

@@ -47,6 +47,7 @@ impl Reader<'_> {
             "CREATE" if self.sees_view() => self.create_view(or_replace)?,
             _ if or_replace => return Err(Error::unsupported("CREATE OR REPLACE for this kind of object", "").into()),
             "CREATE" | "ALTER" | "DROP" if self.word("POLICY") => self.policy_statement(first)?,
+            "CREATE" | "ALTER" | "DROP" if self.word("PUBLICATION") => self.publication_statement(first)?,
             "REFRESH" => ("REFRESH MATERIALIZED VIEW", self.refresh()?),
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.sees("TYPE") || self.sees("DOMAIN") => self.type_statement(first)?,

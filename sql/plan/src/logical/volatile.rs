@@ -92,6 +92,7 @@ fn concerns_other_sessions(function: &str) -> bool {
 /// Whether a call of this built-in function changes anything.
 pub(crate) fn has_side_effects(function: &str) -> bool {
     concerns_other_sessions(function)
+        || crate::functions::changes_replication(function)
         || matches!(function, "nextval" | "setval" | "set_config" | "setseed" | "pg_stat_statements_reset")
 }
 

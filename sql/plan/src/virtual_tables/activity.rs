@@ -25,14 +25,14 @@ pub(super) fn milliseconds(time: Duration) -> f64 {
 }
 
 impl Sources<'_> {
-    fn may_see(&self, user: &str) -> bool {
+    pub(super) fn may_see(&self, user: &str) -> bool {
         let inherited = &self.rights.inherited;
         self.rights.is_superuser
             || inherited.contains(user)
             || inherited.contains(crate::catalog::predefined_roles::READ_ALL_STATS)
     }
 
-    fn user_oid(&self, user: &str) -> Value {
+    pub(super) fn user_oid(&self, user: &str) -> Value {
         Value::Oid(self.rights.shown(Some(user)).0)
     }
 

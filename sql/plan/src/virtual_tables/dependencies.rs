@@ -27,6 +27,8 @@ fn identity(catalog: &Catalog, Address { object, part }: Address) -> Identity {
     let (table, oid, column) = match (part, catalog.object(object)) {
         (_, Some(Object::Schema(schema))) => (&NAMESPACE, schema.oid(), 0),
         (_, Some(Object::Extension(_))) => (&EXTENSION, object, 0),
+        (_, Some(Object::Publication(_))) => (&super::replication::PUBLICATION, object, 0),
+        (Part::Membership(oid), _) => (&super::replication::PUBLISHED_RELATION, oid, 0),
         (Part::Whole | Part::Default(_), Some(Object::Type(_))) => (&TYPE, object, 0),
         (_, Some(Object::Routine(it))) if it.kind == RoutineKind::Operator => (&super::operators::OPERATOR, object, 0),
         (_, Some(Object::Routine(_))) => (&super::procedures::PROCEDURE, object, 0),

@@ -1,4 +1,4 @@
-//! Tables about objects that cannot exist here, such as foreign servers and publications. They never have a row.
+//! Tables about objects that cannot exist here, such as foreign servers and subscriptions. They never have a row.
 
 use super::Definition;
 
@@ -27,27 +27,6 @@ pub(super) static TABLES: &[Definition] = &[
     catalog("pg_init_privs", 3394, "objoid oid, classoid oid, objsubid int4, privtype char, initprivs text[]"),
     catalog("pg_largeobject_metadata", 2995, "oid oid, lomowner oid, lomacl text[]"),
     catalog("pg_prepared_xacts", 12090, "transaction oid, gid text, prepared timestamptz, owner name, database name"),
-    catalog(
-        "pg_publication",
-        6104,
-        "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool, \
-         pubtruncate bool, pubviaroot bool, pubgencols char",
-    ),
-    catalog("pg_publication_namespace", 6237, "oid oid, pnpubid oid, pnnspid oid"),
-    catalog("pg_publication_rel", 6106, "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2[]"),
-    catalog(
-        "pg_publication_tables",
-        12068,
-        "pubname name, schemaname name, tablename name, attnames name[], rowfilter text",
-    ),
-    catalog(
-        "pg_replication_slots",
-        12257,
-        "slot_name name, plugin name, slot_type text, datoid oid, database name, temporary bool, active bool, \
-         active_pid int4, xmin oid, catalog_xmin oid, restart_lsn text, confirmed_flush_lsn text, wal_status text, \
-         safe_wal_size int8, two_phase bool, inactive_since timestamptz, conflicting bool, \
-         invalidation_reason text, failover bool, synced bool",
-    ),
     catalog("pg_rules", 12023, "schemaname name, tablename name, rulename name, definition text"),
     catalog(
         "pg_seclabels",
@@ -132,14 +111,6 @@ pub(super) static TABLES: &[Definition] = &[
         12240,
         "stats_reset timestamptz, prefetch int8, hit int8, skip_init int8, skip_new int8, skip_fpw int8, \
          skip_rep int8, wal_distance int4, block_distance int4, io_depth int4",
-    ),
-    catalog(
-        "pg_stat_replication",
-        12227,
-        "pid int4, usesysid oid, usename name, application_name text, client_addr inet, client_hostname text, \
-         client_port int4, backend_start timestamptz, backend_xmin oid, state text, sent_lsn text, write_lsn text, \
-         flush_lsn text, replay_lsn text, write_lag interval, flush_lag interval, replay_lag interval, \
-         sync_priority int4, sync_state text, reply_time timestamptz",
     ),
     catalog(
         "pg_stat_replication_slots",

@@ -50,7 +50,7 @@ system_table! {
         "indcheckxmin" "bool" = false;
         "indisready" "bool" = true;
         "indislive" "bool" = true;
-        "indisreplident" "bool" = false;
+        "indisreplident" "bool" = table.replica_identity == crate::parse::ddl::ReplicaIdentity::Index(index.id);
         "indkey" "int2vector" = column_numbers(&index);
         "indcollation" "oidvector" =
             vector(Extended::OidVector, index.keys.iter().map(|part| super::collations::of_key(table, part)));

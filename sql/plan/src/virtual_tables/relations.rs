@@ -164,7 +164,7 @@ system_table! {
         "relrowsecurity" "bool" = relation.table.is_some_and(|table| table.row_security);
         "relforcerowsecurity" "bool" = relation.table.is_some_and(|table| table.forces_row_security);
         "relispopulated" "bool" = relation.kind != "m" || relation.view().is_some_and(|view| view.is_populated);
-        "relreplident" "char" = if relation.table.is_some_and(Table::has_storage) { "d" } else { "n" };
+        "relreplident" "char" = relation.table.filter(|table| table.has_storage() || table.is_partitioned()).map_or("n", |table| table.replica_identity.letter());
         "relispartition" "bool" = partitions::is_partition(sources, relation.oid);
         "relrewrite" "oid" = Value::Oid(0);
         "relfrozenxid" "oid" = Value::Oid(0);

@@ -32,6 +32,7 @@ fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)>
         creates_roles: true,
         creates_databases: true,
         bypasses_row_security: true,
+        replicates: true,
         login,
         inherits: true,
         ..GridRole::default()
@@ -49,7 +50,7 @@ system_table! {
         "rolcreaterole" "bool" = role.creates_roles;
         "rolcreatedb" "bool" = role.creates_databases;
         "rolcanlogin" "bool" = role.login;
-        "rolreplication" "bool" = role.oid == oids::USER;
+        "rolreplication" "bool" = role.replicates;
         "rolconnlimit" "int4" = -1;
         "rolpassword" "text" = "********";
         "rolvaliduntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);
@@ -68,7 +69,7 @@ system_table! {
         "rolcreaterole" "bool" = role.creates_roles;
         "rolcreatedb" "bool" = role.creates_databases;
         "rolcanlogin" "bool" = role.login;
-        "rolreplication" "bool" = role.oid == oids::USER;
+        "rolreplication" "bool" = role.replicates;
         "rolbypassrls" "bool" = role.bypasses_row_security;
         "rolconnlimit" "int4" = -1;
         "rolpassword" "text" = Value::Null;
@@ -85,7 +86,7 @@ macro_rules! users {
                 "usesysid" "oid" = Value::Oid(role.oid);
                 "usecreatedb" "bool" = role.creates_databases;
                 "usesuper" "bool" = role.superuser;
-                "userepl" "bool" = role.oid == oids::USER;
+                "userepl" "bool" = role.replicates;
                 "usebypassrls" "bool" = role.bypasses_row_security;
                 "passwd" "text" = $password;
                 "valuntil" "timestamptz" = role.valid_until.map(Value::TimestampTz);

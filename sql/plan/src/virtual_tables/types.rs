@@ -231,7 +231,7 @@ system_table! {
 }
 
 /// The OID and modifier of the type that a column was declared with.
-pub(super) fn declared_type(column: &Column) -> (u32, i32) {
+pub fn declared_type(column: &Column) -> (u32, i32) {
     column.domain.map_or_else(|| (column.ty.oid(), column.ty.modifier()), |domain| (domain, -1))
 }
 

@@ -148,6 +148,10 @@ impl Editor<'_> {
                     format!("column \"{name}\" is in a primary key"),
                 ));
             }
+            ColumnChange::NotNull(false) if old.identity_index().is_some_and(|it| it.part_of(was.id).is_some()) => {
+                let message = format!("column \"{name}\" is in index used as replica identity");
+                return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            }
             ColumnChange::NotNull(not_null) => {
                 column.not_null = *not_null;
                 if *not_null && !was.not_null {

@@ -38,6 +38,10 @@ impl Editor<'_> {
                 self.edit_extension(extension, |extension| change(&mut extension.comments));
                 Ok(())
             }
+            Some(Object::Publication(publication)) => {
+                self.edit_publication(publication, |publication| change(&mut publication.comments));
+                Ok(())
+            }
             Some(Object::Sequence(sequence)) => {
                 self.edit_sequence(sequence.id, |sequence| change(&mut sequence.comments));
                 Ok(())
@@ -131,6 +135,7 @@ impl Editor<'_> {
             CommentTarget::Schema(name) => Address::whole(self.own_schema(name)?.id),
             CommentTarget::Type(name) => Address::whole(self.own_type(name)?.shape.id),
             CommentTarget::Extension(name) => Address::whole(self.own_extension(name)?.id),
+            CommentTarget::Publication(name) => Address::whole(self.own_publication(name)?.id),
             CommentTarget::Routine(name) => Address::whole(self.own_routine(name)?.id),
             CommentTarget::Trigger(table, name) => {
                 let table = self.table(self.find_table_or_view(table)?);

@@ -35,6 +35,7 @@ impl Editor<'_> {
             (_, None) => String::new(),
             (_, Some(Object::Schema(schema))) => format!("schema {}", schema.name),
             (_, Some(Object::Extension(extension))) => format!("extension {}", extension.name),
+            (_, Some(Object::Publication(publication))) => format!("publication {}", publication.name),
             (_, Some(Object::Routine(routine))) if routine.kind == RoutineKind::Operator => {
                 format!("operator {}", routine_signature(&self.context, routine).unwrap_or_default())
             }
@@ -47,6 +48,12 @@ impl Editor<'_> {
             }
             (Part::Policy(oid), _) => {
                 format!("policy {} on {}", catalog.policy(oid).map_or("", |(_, it)| &it.name), owner())
+            }
+            (Part::Membership(oid), _) => {
+                let membership =
+                    catalog.table_by_id(object).and_then(|it| it.memberships.iter().find(|it| it.id == oid));
+                let publication = membership.map(|it| self.describe(Address::whole(it.publication)));
+                format!("publication of {} in {}", owner(), publication.unwrap_or_default())
             }
             (Part::Whole, Some(whole)) => relation(whole.kind().word(), object),
             (Part::Column(id), _) => column(id),
@@ -203,7 +210,7 @@ impl Editor<'_> {
         Ok(dropped)
     }
 
-    /// The triggers, policies, views and routines that use a column.
+    /// The triggers, policies, publications, views and routines that use a column.
     pub(super) fn users_of_column(&self, column: Address) -> BTreeSet<Address> {
         let catalog = &self.context.catalog;
         let own = catalog.object(column.object).map(|table| catalog.dependencies(table)).unwrap_or_default();
@@ -214,7 +221,7 @@ impl Editor<'_> {
             .map(|edge| edge.dependent);
         users
             .filter(|user| {
-                matches!(user.part, Part::Trigger(_) | Part::Policy(_) | Part::Query)
+                matches!(user.part, Part::Trigger(_) | Part::Policy(_) | Part::Membership(_) | Part::Query)
                     || catalog.routine(user.object).is_some()
             })
             .collect()
@@ -229,6 +236,7 @@ impl Editor<'_> {
             }),
             Part::Trigger(id) => self.edit(object, |table| table.triggers.retain(|trigger| trigger.id != id)),
             Part::Policy(id) => self.edit(object, |table| table.policies.retain(|policy| policy.id != id)),
+            Part::Membership(id) => self.edit(object, |table| table.memberships.retain(|it| it.id != id)),
             Part::Index(id) => self.edit(object, |table| table.indexes.retain(|index| index.id != id)),
             Part::Constraint(id) if self.context.catalog.link(object, id).is_ok() => self.drop_foreign_key(object, id),
             Part::Constraint(id) => self.edit(object, |table| table.checks.retain(|check| check.id != id)),

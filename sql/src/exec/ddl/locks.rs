@@ -6,8 +6,8 @@
 use super::Editor;
 use crate::error::Error;
 use crate::parse::ddl::{
-    AlterOperation, Change, CommentTarget, PartitionAction, RoutineName, RoutineStatement, Rule, TriggerAction,
-    TypeName, TypeStatement,
+    AlterOperation, Change, CommentTarget, PartitionAction, PublicationStatement, RoutineName, RoutineStatement, Rule,
+    TriggerAction, TypeName, TypeStatement,
 };
 use crate::parse::privileges::{Grant, Objects, Owned};
 use crate::parse::{Ddl, TableName};
@@ -124,7 +124,13 @@ impl Editor<'_> {
         let schema = |name: &String| self.own_schema(name).ok().map(|schema| schema.id);
         let own_type = |name: &TypeName| self.own_type(name).ok().map(|found| found.shape.id);
         let routine = |name: &RoutineName| self.own_routine(name).ok().map(|found| found.id);
+        let publication = |name: &String| self.own_publication(name).ok().map(|found| found.id);
         match change {
+            Change::Publication(PublicationStatement::Alter(name, _))
+            | Change::Comment(CommentTarget::Publication(name), _) => Vec::from_iter(publication(name)),
+            Change::Publication(PublicationStatement::Drop { names, .. }) => {
+                names.iter().filter_map(publication).collect()
+            }
             Change::Routine(RoutineStatement::Alter(name, _)) | Change::Comment(CommentTarget::Routine(name), _) => {
                 Vec::from_iter(routine(name))
             }

@@ -76,7 +76,7 @@ impl Editor<'_> {
 
     fn place_in(&mut self, object: &Object, schema: &SchemaName) -> Result<(), Error> {
         match object {
-            Object::Schema(_) => {}
+            Object::Schema(_) | Object::Publication(_) => {}
             Object::Routine(routine) => self.edit_routine(routine, |it| it.schema = schema.clone()),
             Object::Table(table) => self.edit(table.id, |table| table.schema = schema.clone())?,
             Object::Type(definition) => self.edit(definition.shape.id, |shape| shape.schema = schema.clone())?,

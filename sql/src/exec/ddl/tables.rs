@@ -13,6 +13,7 @@ use crate::parse::ddl::{
     Rule, SequenceOptions,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
+use crate::storage::changes::{self, Entry};
 use quorate_levels::Feature;
 
 /// Keys come before what may refer to them.
@@ -342,6 +343,7 @@ impl Editor<'_> {
                 AlterOperation::ForceRowSecurity(value) => {
                     self.set_row_security(id, |it| &mut it.forces_row_security, *value)?
                 }
+                AlterOperation::ReplicaIdentity(identity) => self.set_replica_identity(id, identity)?,
                 AlterOperation::SetViewOptions(options) => self.set_view_options(id, options)?,
                 AlterOperation::SetOptions(options) => self.set_options(id, options)?,
                 AlterOperation::Distribute(by) => Box::pin(self.distribute(id, by.as_ref())).await?,
@@ -422,6 +424,10 @@ impl Editor<'_> {
             self.renew_storage(&mut table).await?;
             self.save(table)?;
             done += 1;
+        }
+        let tables = Vec::from_iter(ids.iter().copied().filter(|id| self.table(*id).is_captured));
+        if !tables.is_empty() {
+            changes::append(self.transaction, &Entry::Truncate { tables, cascade, restart_identity }).await?;
         }
         if restart_identity {
             let owned: Vec<_> = ids.iter().flat_map(|id| catalog.owned_sequences(*id)).collect();

@@ -151,6 +151,7 @@ impl Editor<'_> {
             let kind = match user.part {
                 Part::Trigger(_) => "in a trigger definition",
                 Part::Policy(_) => "in a policy definition",
+                Part::Membership(_) => "by a publication WHERE clause",
                 Part::Query => "by a view or rule",
                 _ => "by a function or procedure",
             };

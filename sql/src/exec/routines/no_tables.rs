@@ -9,11 +9,15 @@ use bytes::Bytes;
 
 use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::Error;
+use crate::storage::changes::ChangeLog;
 use crate::storage::{
     DetachedView, Placement, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, Transaction, WriteMark,
 };
 
-pub(crate) struct NoTables;
+#[derive(Default)]
+pub(crate) struct NoTables {
+    changes: ChangeLog,
+}
 
 pub(super) fn table_access() -> Error {
     Error::unsupported(
@@ -87,6 +91,10 @@ impl Transaction for NoTables {
 
     async fn put(&mut self, _: Placement, _: Bytes, _: Option<Bytes>, _: bool) -> Result<(), Error> {
         Err(table_access())
+    }
+
+    fn change_log(&mut self) -> &mut ChangeLog {
+        &mut self.changes
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {

@@ -5,6 +5,7 @@ pub mod citext;
 pub mod enums;
 pub mod hstore;
 pub mod json;
+pub mod lsn;
 pub mod ltree;
 pub mod network;
 pub mod range;
@@ -124,6 +125,7 @@ const CODECS: &[Codecs] = &[
     hstore::CODECS,
     tid::CODECS,
     xid::CODECS,
+    lsn::CODECS,
     refcursor::CODECS,
     text_search::CODECS,
     vector::CODECS,

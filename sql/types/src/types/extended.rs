@@ -81,6 +81,7 @@ extended_types! {
     Lquery 12012 12013 User -1 ["lquery"];
     LtxtQuery 12014 12015 User -1 ["ltxtquery"];
     Xid 28 1011 User 4 ["xid"];
+    Lsn 3220 3221 User 8 ["pg_lsn"];
 }
 
 impl Extended {

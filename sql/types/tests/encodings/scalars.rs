@@ -37,6 +37,13 @@ fn mac_addresses() {
 }
 
 #[test]
+fn log_positions() {
+    let position =
+        |random: &mut StdRng| quorate_sql_types::extended::lsn::Lsn(pick(random, &[0, 0xff, 1 << 32, u64::MAX]));
+    check_encodings(&Extended::Lsn.ty(), |random| Value::of(position(random)));
+}
+
+#[test]
 fn bit_strings() {
     for ty in [Extended::Bit.ty(), Extended::VarBit.ty()] {
         check_encodings(&ty, |random| {

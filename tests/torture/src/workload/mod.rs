@@ -3,6 +3,7 @@
 mod audit;
 mod bank;
 mod booking;
+mod changes;
 mod drive;
 mod foreign_key;
 mod join;
@@ -97,6 +98,7 @@ pub const ALL: &[Kind] = &[
     kind::<schema::Schema>(),
     kind::<audit::Audit>(),
     kind::<join::Join>(),
+    kind::<changes::Changes>(),
 ];
 
 const fn kind<W: Workload>() -> Kind {

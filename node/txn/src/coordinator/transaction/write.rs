@@ -17,6 +17,7 @@ use crate::coordinator::error::TxnError;
 use crate::coordinator::link::{Hold, SetLink};
 use crate::coordinator::shared::{Delivered, Shared};
 use crate::failpoint;
+use crate::protocol::stamped::is_unstamped;
 use crate::protocol::{Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write};
 
 /// For each set, of writes that no savepoint takes back.
@@ -90,8 +91,9 @@ impl Transaction {
         let (txn, shared, snapshot) = (self.unfinished().txn(), Arc::clone(&self.shared), self.snapshot);
         let due = self.parts.iter_mut().enumerate().filter(|(_, part)| part.writes.settled() > above);
         let is_marked = |at, key: &[u8]| self.marks.iter().any(|mark| mark.has_image(at, key));
-        let shipments: Vec<Shipment> =
-            due.map(|(at, part)| part.ship(shared.config.staged_batch, |key| is_marked(at, key))).collect();
+        let shipments: Vec<Shipment> = due
+            .map(|(at, part)| part.ship(shared.config.staged_batch, |key| is_unstamped(key) || is_marked(at, key)))
+            .collect();
         let delivery = async move {
             let shared = &*shared;
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, raise_to: None });

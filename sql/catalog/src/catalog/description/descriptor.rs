@@ -2,6 +2,7 @@
 
 mod messages;
 mod partitions;
+mod publications;
 mod routines;
 
 use prost::Message as _;
@@ -12,8 +13,8 @@ use super::positional::take;
 use super::{DESCRIPTOR, Description, PLACED_DESCRIPTOR};
 use crate::catalog::{
     Acl, Check, Column, Comments, Distribution, Extension, ForeignKey, Granted, Index, IndexKey, LabelEntry, Labels,
-    NewPlacement, Part, PrimaryKey, Reference, Routine, Schema, SchemaName, Sequence, Steps, Successor, Table,
-    TypeDefinition, TypeKind,
+    NewPlacement, Part, PrimaryKey, Publication, Reference, Routine, Schema, SchemaName, Sequence, Steps, Successor,
+    Table, TypeDefinition, TypeKind,
 };
 use crate::collation::{Collation, KeyOrder};
 use crate::error::Error;
@@ -82,6 +83,11 @@ pub(super) fn encode_routine(routine: &Routine) -> Vec<u8> {
     encode(routine.id, Some(&routine.schema), &routine.name, &routine.acl, &routine.comments, body)
 }
 
+pub(super) fn encode_publication(publication: &Publication) -> Vec<u8> {
+    let body = Body::Publication(publications::publication_message(publication));
+    encode(publication.id, None, &publication.name, &publication.acl, &publication.comments, body)
+}
+
 fn encode(id: u32, schema: Option<&SchemaName>, name: &str, acl: &Acl, comments: &Comments, body: Body) -> Vec<u8> {
     let descriptor = messages::Descriptor {
         id,
@@ -126,6 +132,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Description, Error> {
         }
         Body::Routine(stored) => {
             Description::Routine(Box::new(routines::read_routine(*stored, id, name, schema, acl, comments)?))
+        }
+        Body::Publication(stored) => {
+            Description::Publication(Publication { id, name, acl, comments, ..publications::read_publication(stored) })
         }
         Body::Extension(_) => {
             let schema = Some(schema).filter(|schema| schema.id != 0);
@@ -219,6 +228,7 @@ fn part_tag(part: Part) -> (u32, u32) {
         Part::Trigger(id) => (5, id),
         Part::Policy(id) => (6, id),
         Part::Query => (7, 0),
+        Part::Membership(id) => (8, id),
     }
 }
 
@@ -232,6 +242,7 @@ fn part_of(kind: u32, id: u32) -> Result<Part, Error> {
         5 => Part::Trigger(id),
         6 => Part::Policy(id),
         7 => Part::Query,
+        8 => Part::Membership(id),
         _ => return Err(damaged("the kind of a part is unknown")),
     })
 }
@@ -292,6 +303,9 @@ fn table_message(table: &Table) -> messages::Table {
         partitioning: table.partitioning.as_deref().map(partitions::partitioning_message),
         parent: table.parent.as_ref().map(partitions::parent_message),
         not_null_names: table.not_null_names.clone(),
+        replica_identity: (table.replica_identity != Default::default()).then(|| pack(&table.replica_identity)),
+        memberships: table.memberships.iter().map(publications::membership_message).collect(),
+        is_captured: table.is_captured,
         inheritance: Some(table.inheritance.clone()).filter(|it| *it != Default::default()),
     }
 }
@@ -346,6 +360,9 @@ fn read_table(stored: messages::Table) -> Result<Table, Error> {
         partitioning: stored.partitioning.map(partitions::read_partitioning).transpose()?.map(Into::into),
         parent: stored.parent.map(partitions::read_parent),
         not_null_names: stored.not_null_names,
+        replica_identity: stored.replica_identity.as_deref().map(unpack).transpose()?.unwrap_or_default(),
+        memberships: stored.memberships.into_iter().map(publications::read_membership).collect(),
+        is_captured: stored.is_captured,
         inheritance: stored.inheritance.unwrap_or_default(),
         ..Table::new(0, "")
     })

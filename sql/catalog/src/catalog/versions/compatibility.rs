@@ -30,6 +30,7 @@ fn essence(table: &Table) -> Table {
     table.options.clear();
     table.uses.clear();
     table.not_null_names.clear();
+    table.memberships.clear();
     table.layout.iter_mut().for_each(erase_labels);
     for column in &mut table.columns {
         column.options.clear();

@@ -109,4 +109,6 @@ pub(in crate::functions) const LEVEL_4: &[Definition] = &[
     aggregate("any_value(anyelement) -> anyelement", |_| Box::new(FirstValue(Value::Null))),
     aggregate("min(bytea) -> bytea", min),
     aggregate("max(bytea) -> bytea", max),
+    aggregate("min(pg_lsn) -> pg_lsn", min),
+    aggregate("max(pg_lsn) -> pg_lsn", max),
 ];

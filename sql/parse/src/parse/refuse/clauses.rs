@@ -24,7 +24,6 @@ const OBJECT_KINDS: &[&str] = &[
     "OPERATOR CLASS",
     "OPERATOR FAMILY",
     "PROCEDURAL LANGUAGE",
-    "PUBLICATION",
     "RULE",
     "SERVER",
     "SUBSCRIPTION",
@@ -184,7 +183,7 @@ mod tests {
     #[test]
     fn valid_postgresql_is_refused_by_name() {
         for (text, name) in [
-            ("alter publication p add table t", "ALTER PUBLICATION"),
+            ("alter subscription s disable", "ALTER SUBSCRIPTION"),
             ("drop operator class c using btree", "a user-defined operator class or family"),
             ("create transform for int language sql (from sql with function f)", "CREATE TRANSFORM"),
             ("create user mapping for public server s", "CREATE USER MAPPING"),

@@ -13,6 +13,12 @@ impl Editor<'_> {
         if !self.has_descriptors() || table.is_temporary() || table.is_unlogged == is_unlogged {
             return Ok(());
         }
+        if !table.memberships.is_empty() {
+            let message =
+                format!("cannot change table \"{}\" to unlogged because it is part of a publication", table.name);
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("Unlogged relations cannot be replicated."));
+        }
         let (related, change) = match is_unlogged {
             true => {
                 (Vec::from_iter(table.references.iter().map(|it| it.child)), "unlogged because it references logged")

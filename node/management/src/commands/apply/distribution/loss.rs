@@ -103,6 +103,10 @@ impl Model {
         let sets = u32::try_from(database.sets.len()).unwrap_or(u32::MAX);
         database.distribution.first_sets.get_or_insert(sets);
         for seed in seeds {
+            if is_whole && self.level >= Feature::LogicalReplication.level() {
+                let set = self.elements[seed].set;
+                self.database_mut(number).distribution.history.rolled_back.push(set);
+            }
             self.bootstrap_from(*seed, epoch.map(|epoch| epoch.at), at)?;
         }
         self.recover(number);

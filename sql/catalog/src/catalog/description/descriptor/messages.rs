@@ -4,6 +4,7 @@
 //! of object gets a new variant of [`Body`]. Fields of type `bytes` hold a small enum or a type in postcard.
 
 use super::partitions::{ParentMessage, PartitioningMessage};
+use super::publications::{MembershipMessage, PublicationMessage};
 use super::routines::{EdgeMessage, PolicyMessage, RoutineMessage, TriggerMessage, ViewMessage};
 
 /// The properties of every object, and the body of its kind.
@@ -21,7 +22,7 @@ pub(super) struct Descriptor {
     pub acl: Option<Acl>,
     #[prost(message, repeated, tag = "6")]
     pub comments: Vec<Comment>,
-    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23")]
+    #[prost(oneof = "Body", tags = "16, 17, 18, 19, 20, 21, 22, 23, 24")]
     pub body: Option<Body>,
 }
 
@@ -43,6 +44,8 @@ pub(super) enum Body {
     Extension(Extension),
     #[prost(message, boxed, tag = "23")]
     Routine(Box<RoutineMessage>),
+    #[prost(message, tag = "24")]
+    Publication(PublicationMessage),
 }
 
 /// The body of an enum.
@@ -183,6 +186,13 @@ pub(super) struct Table {
     pub inheritance: Option<crate::catalog::Inheritance>,
     #[prost(btree_map = "uint32, string", tag = "28")]
     pub not_null_names: std::collections::BTreeMap<u32, String>,
+    /// Absent for the default.
+    #[prost(bytes = "vec", optional, tag = "30")]
+    pub replica_identity: Option<Vec<u8>>,
+    #[prost(message, repeated, tag = "31")]
+    pub memberships: Vec<MembershipMessage>,
+    #[prost(bool, tag = "32")]
+    pub is_captured: bool,
 }
 
 /// A column. Its type is in the table's layout.

@@ -1,0 +1,226 @@
+//! `--reverse` and `--cutback`: after the cutover, the grid's changes are applied to the closed PostgreSQL database.
+//!
+//! The roles are then exchanged: the grid has the slot and the publication, and PostgreSQL the record.
+//!
+//! Invariants: the record exists before the copy gets its name, and its position lies behind the last change that came
+//! from PostgreSQL. A cutback reopens PostgreSQL and erases the record in one transaction, after closing the grid.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use quorate_shell::wire::Target;
+
+use super::apply::{Applier, Stop};
+use super::cutover::{self, catch_up, copy_sequences, still_closed, within_pause};
+use super::publisher::{self, Publisher};
+use super::state::{self, State};
+use super::{Migration, follow};
+use crate::dump::OWN_OBJECT_PREFIX;
+use crate::session::{Session, literal};
+use crate::source::{self, RELATIONS, Source, read_tables};
+use crate::staging::{SIDE, Staging};
+use crate::{Args, Error, interruptible, rows, say};
+
+/// The name of the grid's slot and publication.
+fn slot_name() -> String {
+    format!("{OWN_OBJECT_PREFIX}reverse")
+}
+
+/// A session that may write in the closed PostgreSQL database.
+pub(super) async fn connect(from: &Target) -> Result<Session, Error> {
+    let mut session = Session::open(from, source::SIDE).await?;
+    session.apply_settings().await?;
+    session.query("SET default_transaction_read_only = off; SET synchronous_commit = on").await.map(|_| session)
+}
+
+async fn connect_to_grid(staging: &Staging, database: &str) -> Result<Publisher, Error> {
+    let mut grid = staging.target().clone();
+    database.clone_into(&mut grid.database);
+    Publisher::open(&grid, SIDE, slot_name()).await
+}
+
+/// The names of the grid's tables that store rows.
+async fn table_names(grid: &mut Session) -> Result<Vec<String>, Error> {
+    let query =
+        format!("SELECT name FROM {RELATIONS} WHERE relkind = 'r' AND NOT starts_with(name, 'quorate_migrate.')");
+    Ok(grid.query(&query).await?.concat())
+}
+
+/// The slot of a copy that is being cut over.
+pub(super) struct WayBack {
+    grid: Publisher,
+    state: State,
+}
+
+impl WayBack {
+    /// Does all that can be done before the pause. `reopening` is what reopens PostgreSQL's database.
+    pub(super) async fn prepare(migration: &Migration<'_>, forward: &State, reopening: &str) -> Result<WayBack, Error> {
+        let mut source = connect(migration.from).await?;
+        if source.row("SHOW is_superuser").await? != ["on"] {
+            return Err(Error::Invalid(
+                "--reverse writes to the closed source; connect there as a superuser".to_owned(),
+            ));
+        }
+        source.close().await;
+        say(&format!("Creating the publication and the replication slot {} in the grid", slot_name()));
+        let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
+        let tables = table_names(&mut grid.session).await?;
+        grid.publish(&tables).await?;
+        grid.session
+            .query(&format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput')", literal(&grid.slot)))
+            .await?;
+        Ok(WayBack { state: forward.reversed(&mut grid, reopening).await?, grid })
+    }
+
+    /// Stores the record in PostgreSQL, whose last change the grid has committed.
+    pub(super) async fn record(&mut self, source: &mut Session) -> Result<(), Error> {
+        source.query("SET synchronous_commit = on").await?;
+        self.state.store(source, self.grid.mark().await?).await
+    }
+
+    pub(super) async fn close(self) {
+        self.grid.close().await;
+    }
+}
+
+/// Removes the way back that a failed cutover has prepared.
+pub(super) async fn remove_unused(migration: &Migration<'_>, source: &mut Publisher) -> Result<(), Error> {
+    let mut session = migration.staging.connect_to_write(&migration.database).await?;
+    let query = format!("SELECT count(*) FROM pg_publication WHERE pubname = {}", literal(&slot_name()));
+    let is_prepared = session.value_with_retries(&query).await? != "0";
+    session.close().await;
+    if is_prepared {
+        State::erase(&mut source.session).await?;
+        let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
+        grid.remove().await?;
+        grid.close().await;
+    }
+    Ok(())
+}
+
+/// Runs `--reverse`, `--reverse --abort` or `--cutback` for a database that has been cut over.
+pub(super) async fn run(args: &Args, from: &Target, staging: &Staging) -> Result<(), Error> {
+    let database = staging.target().database.clone();
+    match run_command(&Migration { args, from, staging, database, is_reversed: true }).await {
+        Err(Error::Diverged(cause)) => Err(Error::Invalid(format!(
+            "{cause}. PostgreSQL can no longer follow the grid; give up with --reverse --abort"
+        ))),
+        Err(error) => {
+            say(
+                "A replication slot of this migration may retain changes in the grid. Go on with --reverse or --cutback, \
+                 or give up with --reverse --abort.",
+            );
+            Err(error)
+        }
+        Ok(()) => Ok(()),
+    }
+}
+
+async fn run_command(migration: &Migration<'_>) -> Result<(), Error> {
+    let mut guard = connect_to_grid(migration.staging, &migration.database).await?;
+    guard.lock().await?;
+    let mut target = connect(migration.from).await?;
+    let run = match State::exists(&mut target).await? {
+        true => Some(state::take_over(&mut target).await?),
+        false => None,
+    };
+    if run.is_some() {
+        cutover::reopen(&mut guard, &mut target).await?;
+    }
+    if migration.args.abort {
+        State::erase(&mut target).await?;
+        guard.remove().await?;
+        say("The way back is removed. PostgreSQL's database no longer follows the grid.");
+        return Ok(());
+    }
+    let Some(run) = run else {
+        let message = "there is no way back: the cutover was made without --reverse, or a cutback has already finished";
+        return Err(Error::Invalid(message.to_owned()));
+    };
+    let state = State::load(&mut target).await?;
+    let applier = Applier::new(migration, &state, run);
+    if migration.args.cutback {
+        return cut_back(migration, &state, applier, guard, target).await;
+    }
+    tokio::join!(guard.close(), target.close());
+    say("Applying the grid's changes to PostgreSQL. Return there with --cutback, or give up with --reverse --abort.");
+    follow(applier).await
+}
+
+/// Brings PostgreSQL to a new snapshot of the grid, and compares them. Returns the numbers of tables and rows.
+async fn verify(
+    migration: &Migration<'_>,
+    state: &State,
+    applier: &mut Applier<'_>,
+    grid: &mut Publisher,
+    target: &mut Session,
+) -> Result<(usize, u64), Error> {
+    say("Comparing PostgreSQL with a snapshot of the grid, which stays in use. The grid is the source below.");
+    catch_up(applier, grid).await?;
+    let snapshot = publisher::export_snapshot(migration.staging.target(), SIDE, None).await?;
+    let mut source = Source::join(migration.staging.target(), &snapshot.name).await?;
+    snapshot.session.close().await;
+    state.require_same_tables(&mut source).await?;
+    applier.run(Stop::At(snapshot.position)).await?;
+    let (names, mut counts) = (BTreeSet::from_iter(table_names(&mut source).await?), (0, 0));
+    for mut table in read_tables(target).await?.into_iter().filter(|table| names.contains(&table.name)) {
+        if state.options(migration.args).accept_recomputed {
+            table.generated_columns.clear();
+        }
+        let rows = rows::verify(&table, &mut source, target).await;
+        counts = (counts.0 + 1, counts.1 + rows.map_err(|error| error.about(&format!("table {}", table.name)))?);
+    }
+    source.close().await;
+    // The statements change the settings of their session.
+    let mut refresher = connect(migration.from).await?;
+    for refresh in state.refreshes() {
+        refresher.query(&refresh).await?;
+    }
+    refresher.close().await;
+    catch_up(applier, grid).await.map(|()| counts)
+}
+
+/// `guard` holds the migration's lock in the grid.
+async fn cut_back(
+    migration: &Migration<'_>,
+    state: &State,
+    mut applier: Applier<'_>,
+    mut guard: Publisher,
+    mut target: Session,
+) -> Result<(), Error> {
+    let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
+    let (table_count, row_count) =
+        interruptible(verify(migration, state, &mut applier, &mut grid, &mut target)).await?;
+    say(&format!("Tables: {table_count}. Rows: {row_count}. All counts and checksums match."));
+    let sequences = copy_sequences(state, &BTreeSet::new(), &mut grid, &mut target).await?;
+    let reopening = grid.reopening().await?;
+    say(&format!(
+        "Closing the grid's database and ending its sessions. If this command is killed before it ends, run it again, or \
+         reopen that database with: {reopening}"
+    ));
+    state::set_reopening(&mut target, &reopening).await?;
+    let began = Instant::now();
+    let applied = within_pause(async {
+        grid.close_database().await?;
+        applier.run(Stop::At(grid.mark().await?)).await?;
+        state.require_same_tables(&mut grid.session).await?;
+        copy_sequences(state, &sequences, &mut grid, &mut target).await.map(drop)
+    });
+    if let Err(error) = applied.await {
+        guard.end_session_of(&grid).await.map_err(|_| still_closed(&error, &reopening))?;
+        guard.reopen(&reopening).await.map_err(|_| still_closed(&error, &reopening))?;
+        say("The cutback has failed. The grid's database is open again, and still has all data.");
+        return Err(error);
+    }
+    tokio::join!(applier.close(), grid.close());
+    target.query(&format!("{}; {}", state.target_reopening(), state::ERASE)).await.map_err(|error| {
+        Error::Invalid(format!(
+            "{error}. The grid's database is closed, and PostgreSQL's may be open. Run --cutback again"
+        ))
+    })?;
+    say(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
+    say("PostgreSQL's database is open. Point your applications there; the grid's database stays closed.");
+    guard.remove().await?;
+    tokio::join!(guard.close(), target.close());
+    Ok(())
+}

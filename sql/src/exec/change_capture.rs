@@ -1,0 +1,197 @@
+//! Logs a statement's changes of one table in its transaction's change record.
+//!
+//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. If a row
+//! takes a key that a later row frees, as in `SET id = id + 1`, no order of the updates may be valid there. They are
+//! then logged as deletes followed by inserts. To know that, changes are held from the first one that takes a key.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::spill::Spool;
+use super::{StatementContext, is_identical};
+use crate::catalog::{Catalog, Table};
+use crate::error::{Error, SqlState};
+use crate::logical::target::Target;
+use crate::parse::ddl::ReplicaIdentity;
+use crate::storage::Transaction;
+use crate::storage::changes::{Entry, append};
+use crate::value::{Row, Value};
+
+pub(super) struct ChangeCapture {
+    /// The positions of the replica identity's columns.
+    identity: Option<Vec<usize>>,
+    /// The hashes of the unique keys that held changes have taken. A collision only causes needless reordering.
+    taken: HashSet<u64>,
+    /// The row that is being changed has taken one.
+    has_taken: bool,
+    must_reorder: bool,
+    held: Option<Spool>,
+}
+
+/// A row change with its stored rows.
+struct Change {
+    /// The replica identity of the old row, if the table has one and the change needs it.
+    old: Option<Bytes>,
+    new: Option<Bytes>,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Insert,
+    Delete,
+    /// An update whose entry needs its old row.
+    UpdateOfIdentity,
+    Update,
+}
+
+impl Change {
+    const KINDS: [Kind; 4] = [Kind::Insert, Kind::Delete, Kind::UpdateOfIdentity, Kind::Update];
+
+    fn entry(self, table: u32) -> Entry {
+        match (self.kind, self.new) {
+            (Kind::Insert, Some(new)) => Entry::Insert { table, new },
+            (Kind::Delete, _) | (_, None) => Entry::Delete { table, old: self.old },
+            (kind, Some(new)) => Entry::Update { table, old: self.old.filter(|_| kind == Kind::UpdateOfIdentity), new },
+        }
+    }
+
+    fn to_row(&self) -> Row {
+        let value = |bytes: &Option<Bytes>| bytes.as_deref().map_or(Value::Null, |it| Value::Bytes(it.to_vec().into()));
+        vec![value(&self.old), value(&self.new), Value::Int32(self.kind as i32)]
+    }
+
+    fn from_row(row: &[Value]) -> Change {
+        let bytes = |value: &Value| if let Value::Bytes(it) = value { Some(Bytes::copy_from_slice(it)) } else { None };
+        Change { old: bytes(&row[0]), new: bytes(&row[1]), kind: Change::KINDS[row[2].as_i64().unwrap_or(0) as usize] }
+    }
+}
+
+impl ChangeCapture {
+    pub(super) fn new(table: &Table) -> ChangeCapture {
+        let identity = table.identity_columns();
+        ChangeCapture { identity, taken: HashSet::new(), has_taken: false, must_reorder: false, held: None }
+    }
+
+    /// Notes that the row which is being updated gets this unique key.
+    pub(super) fn note_taken(&mut self, key: &[u8]) {
+        self.has_taken = true;
+        self.taken.insert(xxh3_64(key));
+    }
+
+    /// Notes that the row which is being changed gives up this unique key.
+    pub(super) fn note_freed(&mut self, key: &[u8]) {
+        self.must_reorder |= !self.taken.is_empty() && self.taken.contains(&xxh3_64(key));
+    }
+
+    /// Logs a change whose keys have been noted. The new row comes whole and in its stored form.
+    pub(super) async fn log(
+        &mut self,
+        target: &Target,
+        old: Option<&[Value]>,
+        new: Option<(&[Value], Bytes)>,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let (table, has_taken) = (&target.table, std::mem::take(&mut self.has_taken));
+        let kind = match (old, &new) {
+            (None, _) => Kind::Insert,
+            (_, None) => Kind::Delete,
+            _ if table.replica_identity == ReplicaIdentity::Full => Kind::UpdateOfIdentity,
+            (Some(old), Some((new, _))) => {
+                let is_kept = self.identity.iter().flatten().all(|at| is_identical(&old[*at], &new[*at]));
+                if is_kept { Kind::Update } else { Kind::UpdateOfIdentity }
+            }
+        };
+        let old =
+            old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || has_taken).map(|(old, identity)| {
+                let mut stored = vec![Value::Null; table.layout.len()];
+                identity.iter().for_each(|at| stored[table.columns[*at].id] = old[*at].clone());
+                target.codec.encode(&stored)
+            });
+        let change = Change { old: old.transpose()?, new: new.map(|(_, stored)| stored), kind };
+        if self.taken.is_empty() {
+            return append(transaction, &change.entry(table.id)).await;
+        }
+        self.held.get_or_insert_with(|| context.remembered.cursor_spool()).push(change.to_row())
+    }
+
+    pub(super) fn holds_changes(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Logs the held changes.
+    pub(super) async fn flush(&mut self, table: u32, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        let Some(held) = self.held.take() else { return Ok(()) };
+        self.taken.clear();
+        let passes: &[fn(Change) -> Option<Change>] = match std::mem::take(&mut self.must_reorder) {
+            false => &[Some],
+            true => &[
+                |change| change.old.is_some().then(|| Change { kind: Kind::Delete, ..change }),
+                |change| match change.old {
+                    Some(_) => change.new.is_some().then(|| Change { kind: Kind::Insert, ..change }),
+                    None => Some(change),
+                },
+            ],
+        };
+        for pass in passes {
+            let mut position = 0;
+            while position < held.len() {
+                let block;
+                let rows = match held.resident(position) {
+                    Some(rows) => rows,
+                    None => {
+                        block = held.read_block(position)?;
+                        &block.1[position - block.0..]
+                    }
+                };
+                position += rows.len();
+                for row in rows {
+                    if let Some(change) = pass(Change::from_row(row)) {
+                        append(transaction, &change.entry(table)).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses an update or a delete that a subscriber of one of the table's publications could not apply.
+///
+/// # Errors
+/// 55000 without a replica identity, and 42P10 if a row filter or column list does not fit it.
+pub(super) fn check_publications(catalog: &Catalog, table: &Arc<Table>, deletes: bool) -> Result<(), Error> {
+    let (verb, noun, gerund) =
+        if deletes { ("delete from", "deletes", "deleting from") } else { ("update", "updates", "updating") };
+    let refusal = format!("cannot {verb} table \"{}\"", table.name);
+    let publications = catalog.publications().filter(|it| if deletes { it.actions.delete } else { it.actions.update });
+    for published in publications.filter_map(|publication| catalog.published_as(publication, table)) {
+        let identity = table.identity_columns();
+        let in_identity = |name: &String| identity.iter().flatten().any(|at| table.columns[*at].name == *name);
+        let names = |ids: &[usize]| Vec::from_iter(ids.iter().map(|id| published.table.column_by_id(*id).name.clone()));
+        if let Some(membership) = published.membership {
+            let (listed, is_full) = (names(&membership.columns), table.replica_identity == ReplicaIdentity::Full);
+            let is_listed = |at: &usize| listed.contains(&table.columns[*at].name);
+            let detail = if !names(&membership.filter_columns(published.table)).iter().all(in_identity) {
+                Some("Column used in the publication WHERE expression is not part of the replica identity.")
+            } else if !listed.is_empty() && (is_full || !identity.iter().flatten().all(is_listed)) {
+                Some("Column list used by the publication does not cover the replica identity.")
+            } else {
+                None
+            };
+            if let Some(detail) = detail {
+                return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, refusal).with_detail(detail));
+            }
+        }
+        if identity.is_none() {
+            let message = format!("{refusal} because it does not have a replica identity and publishes {noun}");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint(format!("To enable {gerund} the table, set REPLICA IDENTITY using ALTER TABLE.")));
+        }
+    }
+    Ok(())
+}

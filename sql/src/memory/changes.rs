@@ -1,0 +1,29 @@
+//! Change records in the database in memory.
+
+use super::{MemoryTransaction, State};
+use crate::catalog::Catalog;
+use crate::error::Error;
+use crate::storage::changes::{ChangeLog, PLACE_OF_HISTORY, RecordKey, history_rows};
+use crate::value::timestamp_from_system;
+
+impl State {
+    /// Stores the record of the transaction that commits now. `altered` is its catalog, if it has DDL.
+    pub(super) fn add_record(&mut self, mut log: ChangeLog, altered: Option<&Catalog>) -> Result<(), Error> {
+        let mut rows = Vec::new();
+        if let Some(new) = altered {
+            log.push_committed_ddl(self.catalog(), new, new.version())?;
+            let history = history_rows(self.catalog(), new, new.version());
+            rows.extend(history.into_iter().map(|(key, value)| (PLACE_OF_HISTORY, key, value)));
+        }
+        if !log.is_empty() {
+            // Consecutive records lie in different sets.
+            let id = (u128::from(self.clock % 16) << 112 | 1 << 64 | u128::from(self.clock)).to_be_bytes();
+            rows.extend(log.into_rows(id, timestamp_from_system(std::time::SystemTime::now())));
+        }
+        for (placement, key, value) in rows {
+            let key = RecordKey::decode(&key).map_or(key, |key| RecordKey { commit: self.clock, ..key }.encode());
+            self.sets[MemoryTransaction::sets(placement).start].insert(key, vec![(self.clock, Some(value))]);
+        }
+        Ok(())
+    }
+}

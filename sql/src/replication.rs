@@ -1,0 +1,106 @@
+//! Logical replication: slots, and the decoding of change records for their consumers.
+//!
+//! ```text
+//! records of all replica sets → reader → decoder → plugin → a stream, or the rows of a function
+//! ```
+//!
+//! Transactions write their own [records](crate::storage::changes). These are read in key order and only at epochs,
+//! below which no record can appear later. An LSN is a byte offset in that sequence, so every gateway computes the same
+//! ones. Slots and the head, from which readers count, are rows that every replica set has.
+//!
+//! Invariants:
+//! - Changes are captured as long as a slot exists that is not lost.
+//! - Only records up to the head's floor are removed, and the floor never passes such a slot.
+//! - Removal ignores snapshots. A reader therefore checks the floor after each read, and never skips a gap.
+
+mod calls;
+mod decoder;
+mod maintenance;
+mod plugins;
+mod position;
+mod reader;
+mod slots;
+mod streaming;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use maintenance::{Maintenance, expired_ranges};
+pub(crate) use plugins::boolean_option;
+pub use quorate_sql_catalog::replication::{ReplicationCall, SlotLoss, SlotStatus};
+pub(crate) use slots::{Holder, NewSlot};
+pub use streaming::{Batch, Consumer, Streaming};
+
+use crate::cancel::Timer;
+use crate::error::{Error, SqlState};
+use crate::storage::{Database, Moment, Past, Transaction, TransactionOptions};
+
+/// The attempts at a step that conflicts with other transactions, and the growth of the pause between them.
+const ATTEMPTS_MAX: u32 = 30;
+const PAUSE_STEP: Duration = Duration::from_millis(5);
+
+/// The change feed of one database, as one gateway reaches it.
+#[derive(Clone)]
+pub struct Feed {
+    database: Arc<dyn Database>,
+    timer: Arc<dyn Timer>,
+}
+
+/// Whether an error is caused by a conflict or by an epoch that has expired.
+fn is_race(error: &Error) -> bool {
+    error.code.class() == "40" || error.code == SqlState::SNAPSHOT_TOO_OLD
+}
+
+/// Whether an error ends once the replica sets respond again.
+fn is_transient(error: &Error) -> bool {
+    is_race(error)
+        || matches!(error.code.class(), "08" | "58")
+        || [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::LOCK_NOT_AVAILABLE].contains(&error.code)
+}
+
+impl Feed {
+    /// Costs nothing until it is used.
+    pub fn new(database: Arc<dyn Database>, timer: Arc<dyn Timer>) -> Feed {
+        Feed { database, timer }
+    }
+
+    fn begin(&self) -> Result<Box<dyn Transaction>, Error> {
+        self.database.begin(&TransactionOptions::default())
+    }
+
+    /// A transaction that reads duplicated rows from any set that responds.
+    fn begin_reading(&self) -> Result<Box<dyn Transaction>, Error> {
+        let mut transaction = self.begin()?;
+        transaction.allow_partial(true);
+        Ok(transaction)
+    }
+
+    /// The database at an epoch that has all commits before the call.
+    async fn snapshot(&self) -> Result<Arc<dyn Past>, Error> {
+        self.database.past(Moment::Epoch(self.database.create_epoch().await?)).await
+    }
+
+    fn is_available(&self) -> bool {
+        self.database.feature_level() >= quorate_levels::Feature::LogicalReplication.level()
+    }
+
+    fn require_level(&self) -> Result<(), Error> {
+        if self.is_available() {
+            return Ok(());
+        }
+        let message = "logical replication is not available until the grid's upgrade is finalized";
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("quorate-admin gridUpgrade"))
+    }
+
+    /// Retries an idempotent step while it loses races.
+    async fn retried<T, F: Future<Output = Result<T, Error>>>(&self, mut step: impl FnMut() -> F) -> Result<T, Error> {
+        for attempt in 1..ATTEMPTS_MAX {
+            match step().await {
+                Err(error) if is_race(&error) => {}
+                result => return result,
+            }
+            self.timer.sleep(PAUSE_STEP * attempt).await;
+        }
+        step().await
+    }
+}

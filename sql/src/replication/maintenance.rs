@@ -1,0 +1,140 @@
+//! The periodic work on a database's change feed: it moves the head and the floor, invalidates and removes slots,
+//! and stops the capture. Any number of instances may do it at once, but one suffices.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_sql_catalog::replication::{SlotLoss, SlotStatus};
+
+use super::Feed;
+use super::position::{Head, Position, read_records, scan_of};
+use super::slots::{Overview, Slot};
+use crate::cancel::within;
+use crate::error::Error;
+use crate::storage::changes::{RecordKey, chunk_key, history_key};
+use crate::storage::{Past, Placement, ReadMode};
+
+/// A full disk costs only slots that retain more than this.
+const SPARED_BYTES: u64 = 16 << 20;
+/// Starting and stopping the capture is DDL, so it outlasts the last slot by this many seconds.
+const CAPTURE_LINGER_SECONDS: i64 = 10;
+/// How long one round waits for open writers in order to stop the capture.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state that one instance keeps between its rounds.
+#[derive(Default)]
+pub struct Maintenance {
+    /// The last epoch whose records were counted.
+    epoch: u64,
+    /// That epoch had no capture.
+    has_ended: bool,
+    /// Since when no slot has needed the capture, in Unix seconds.
+    unused_since: Option<i64>,
+}
+
+impl Maintenance {
+    /// Does one round, and returns the slots. Call it only if the database has a head, which its first slot creates.
+    ///
+    /// # Errors
+    /// Those of transactions. The next round continues the work.
+    pub async fn run(&mut self, feed: &Feed, has_full_disk: bool) -> Result<Vec<SlotStatus>, Error> {
+        let (head, is_capturing) = (feed.head().await?, feed.database.cached_catalog().captures_changes());
+        let mut end = head.position;
+        if (is_capturing || !self.has_ended)
+            && let Some(past) = feed.database.past_after(self.epoch).await?
+        {
+            end = feed.end_at(&head, &*past).await?;
+            (self.epoch, self.has_ended) = (past.epoch(), !is_capturing && !past.catalog().captures_changes());
+        }
+        for slot in feed.read_overview().await?.slots {
+            if feed.is_abandoned(&slot).await {
+                feed.replace_slot(&slot, None).await?;
+            }
+        }
+        let is_used = feed.retried(|| feed.move_head(head.history, end, has_full_disk)).await?;
+        let now = feed.timer.now().timestamp();
+        if is_used || !is_capturing {
+            self.unused_since = None;
+        } else if now - *self.unused_since.get_or_insert(now) >= CAPTURE_LINGER_SECONDS {
+            within(&*feed.timer, STOP_TIMEOUT, feed.stop_capture()).await.transpose()?;
+        }
+        feed.list_slots().await
+    }
+}
+
+impl Feed {
+    /// Moves the head to `end`, invalidates the slots that retain too much, and raises the floor. Returns whether any
+    /// slot is left that is not lost.
+    async fn move_head(&self, history: u64, end: Position, has_full_disk: bool) -> Result<bool, Error> {
+        let mut transaction = self.begin()?;
+        let Overview { slots, head, bytes_max, .. } = self.overview(ReadMode::Snapshot, &mut *transaction).await?;
+        let old =
+            head.filter(|head| head.history == history).ok_or_else(|| Error::retry("the change feed has restarted"))?;
+        // The floor stays one round behind the head, from which others may be counting.
+        let mut new = Head { floor: old.position, ..old };
+        if end.lsn > old.position.lsn {
+            (new.position, new.time) = (end, self.timer.now().timestamp());
+        }
+        let mut is_used = false;
+        for slot in slots.into_iter().filter(|slot| slot.loss_in(history).is_none()) {
+            let loss = match slot.retained_bytes(Some(&new)) {
+                bytes if bytes_max.is_some_and(|most| bytes > most) => Some(SlotLoss::SizeLimit),
+                bytes => (has_full_disk && bytes > SPARED_BYTES).then_some(SlotLoss::FullDisk),
+            };
+            if loss.is_some() {
+                Slot { loss, ..slot }.write(&mut *transaction).await?;
+                continue;
+            }
+            is_used = true;
+            if slot.restart.lsn < new.floor.lsn {
+                new.floor = slot.restart;
+            }
+        }
+        if (new.position, new.floor.lsn) != (old.position, old.floor.lsn) {
+            new.write(&mut *transaction).await?;
+        }
+        transaction.commit().await.map(|()| is_used)
+    }
+
+    async fn stop_capture(&self) -> Result<(), Error> {
+        let Some(mut transaction) = self.set_capture(false).await? else { return Ok(()) };
+        // The lock on the head keeps slots from being created, so another transaction can list them.
+        Head::read(ReadMode::EXCLUSIVE, &mut *transaction)
+            .await?
+            .ok_or_else(|| Error::retry("no change feed"))?
+            .write(&mut *transaction)
+            .await?;
+        let Overview { slots, history, .. } = self.read_overview().await?;
+        if slots.iter().any(|slot| slot.loss_in(history).is_none()) { Ok(()) } else { transaction.commit().await }
+    }
+}
+
+/// The key ranges that no slot needs any more, in the replica set of `placement`, and the floor's LSN. Without
+/// `has_chunks`, records are not read. The floor is that of an epoch, so no rollback of the database can lower it.
+///
+/// # Errors
+/// Those of reading at the epoch.
+pub async fn expired_ranges(
+    past: &dyn Past,
+    placement: Placement,
+    has_chunks: bool,
+) -> Result<(Vec<Range<Bytes>>, u64), Error> {
+    let Some(Head { floor, .. }) = Head::read(ReadMode::Snapshot, &mut *past.begin()).await? else {
+        return Ok((Vec::new(), 0));
+    };
+    let records = RecordKey { commit: 1, ..RecordKey::default() }.encode()..floor.after.following().start;
+    let mut ranges = vec![history_key(0, 0)..history_key(floor.catalog_version + 1, 0), records.clone()];
+    let mut unread = Some(records).filter(|range| has_chunks && !range.is_empty());
+    while let Some(range) = unread.take() {
+        let (records, is_complete) = read_records(past, scan_of(placement, range.clone())).await?;
+        let long = records.iter().filter(|record| record.chunks > 0);
+        ranges.extend(long.map(|record| chunk_key(record.key.id, 0)..chunk_key(record.key.id, record.chunks)));
+        unread = records
+            .last()
+            .map(|last| last.key.following().start..range.end)
+            .filter(|rest| !is_complete && !rest.is_empty());
+    }
+    ranges.retain(|range| !range.is_empty());
+    Ok((ranges, floor.lsn))
+}

@@ -1,0 +1,188 @@
+//! Positions between change records, and the stored head from which they are counted.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_replication::Lsn;
+use serde::{Deserialize, Serialize};
+
+use super::Feed;
+use crate::error::{Error, SqlState};
+use crate::storage::changes::{Record, RecordKey};
+use crate::storage::system_rows::{SystemRow, encode};
+use crate::storage::{Past, Placement, ReadMode, Scan, Transaction, current_catalog};
+
+/// The LSNs before a record's first entry, and those that a record takes besides its entries. Consumers rely on the
+/// positions of the previous commit, a first change and its own commit all being different.
+const LEAD: u64 = 8;
+const OVERHEAD: u64 = 64;
+/// The transaction ids below this one have special meanings in PostgreSQL.
+const FIRST_XID: u32 = 3;
+/// No database logs more bytes in a second, so LSNs that jump ahead at this rate never repeat.
+const BYTES_PER_SECOND_MAX: u64 = 256 << 20;
+/// A read ends with the page that brings it to this size.
+const READ_BYTES: usize = 2 << 20;
+
+/// A boundary between two records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The last record before it.
+    pub after: RecordKey,
+    pub lsn: u64,
+    /// The id of the next transaction.
+    pub xid: u32,
+    /// No record before it has DDL of a later catalog version, and none after it has DDL of this or an earlier one.
+    pub catalog_version: u64,
+}
+
+/// The numbers of one transaction.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    pub xid: u32,
+    /// The commit time as a `timestamptz`.
+    pub time: i64,
+    pub first: Lsn,
+    pub commit: Lsn,
+    pub end: Lsn,
+}
+
+impl Position {
+    pub(super) const FIRST: Position =
+        Position { after: RecordKey { commit: 0, id: [0; 16] }, lsn: 1 << 24, xid: 1000, catalog_version: 0 };
+
+    /// The numbers of the record that follows it.
+    pub(super) fn header_of(self, record: &Record) -> Header {
+        let (first, end) = (self.lsn + LEAD, self.behind(record).lsn);
+        Header {
+            xid: self.xid,
+            time: record.time,
+            first: Lsn(first),
+            commit: Lsn(first + record.size()),
+            end: Lsn(end),
+        }
+    }
+
+    /// The position behind the record that follows it, except for the catalog version.
+    pub(super) fn behind(self, record: &Record) -> Position {
+        let (lsn, xid) = (self.lsn + record.size() + OVERHEAD, self.xid.checked_add(1).unwrap_or(FIRST_XID));
+        Position { after: record.key, lsn, xid, ..self }
+    }
+}
+
+/// The row [`SystemRow::feed_head`]. Whoever creates a slot, moves the floor or stops the capture locks it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    /// The [history](crate::storage::Database::history_id) that its positions belong to.
+    pub history: u64,
+    /// A recent end of the feed.
+    pub position: Position,
+    /// When that was found, in Unix seconds.
+    pub time: i64,
+    /// The records before it may have been removed.
+    pub floor: Position,
+}
+
+impl Head {
+    pub(super) async fn read(mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Option<Head>, Error> {
+        SystemRow::feed_head().read(mode, transaction).await
+    }
+
+    pub(super) async fn write(self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+        SystemRow::feed_head().write(Some(encode(&self)), transaction).await
+    }
+}
+
+pub(super) fn scan_of(placement: Placement, range: Range<Bytes>) -> Scan {
+    Scan { range, ordered: true, ..Scan::of_prefix(placement, vec![0]) }
+}
+
+/// The first records of a scan, and whether they are all.
+pub(super) async fn read_records(past: &dyn Past, scan: Scan) -> Result<(Vec<Record>, bool), Error> {
+    let (mut transaction, mut pages, mut records, mut bytes) = (past.begin(), scan.pages(), Vec::new(), 0);
+    while bytes < READ_BYTES
+        && let Some(rows) = pages.next(&mut *transaction).await?
+    {
+        for row in rows {
+            bytes += size_of::<Record>() + row.value.len();
+            records.push(Record::decode(&row.key, row.value)?);
+        }
+    }
+    Ok((records, pages.is_done()))
+}
+
+impl Feed {
+    /// The stored head, and the database's present history.
+    pub(super) async fn stored_head(&self) -> Result<(Option<Head>, u64), Error> {
+        let mut transaction = self.begin_reading()?;
+        let history = self.database.history_id(&*current_catalog(&mut *transaction).await?)?;
+        let head = Head::read(ReadMode::Snapshot, &mut *transaction).await?;
+        transaction.commit().await.map(|()| (head, history))
+    }
+
+    /// Whether no record behind a position had been removed when the call began.
+    pub(super) async fn retains(&self, position: Position) -> Result<bool, Error> {
+        let mut transaction = self.begin_reading()?;
+        let head = Head::read(ReadMode::Snapshot, &mut *transaction).await?;
+        transaction.commit().await.map(|()| head.is_some_and(|head| head.floor.after <= position.after))
+    }
+
+    /// The head of the present history. The first caller in a history stores it.
+    pub(super) async fn head(&self) -> Result<Head, Error> {
+        let (stored, history) = self.stored_head().await?;
+        let now = self.timer.now().timestamp();
+        let position = match stored {
+            Some(head) if head.history == history => return Ok(head),
+            Some(Head { position, time, .. }) => {
+                let past = self.snapshot().await?;
+                let scan = Scan { reverse: true, ..scan_of(Placement::AllSlots, position.after.following()) };
+                let newest = read_records(&*past, scan).await?.0.first().map_or(position.after, |record| record.key);
+                let lsn = position.lsn + (now.abs_diff(time) + 60) * BYTES_PER_SECOND_MAX;
+                Position { after: newest, lsn, xid: position.xid, catalog_version: past.catalog().version() }
+            }
+            None => Position::FIRST,
+        };
+        let (head, mut transaction) = (Head { history, position, time: now, floor: position }, self.begin()?);
+        if Head::read(ReadMode::EXCLUSIVE, &mut *transaction).await? != stored {
+            return Err(Error::retry("the change feed was started by a concurrent transaction"));
+        }
+        head.write(&mut *transaction).await?;
+        transaction.commit().await.map(|()| head)
+    }
+
+    /// The end of the feed at an epoch, or the head's position if that is later.
+    pub(super) async fn end_at(&self, head: &Head, past: &dyn Past) -> Result<Position, Error> {
+        let (mut position, mut is_complete, catalog) = (head.position, false, past.catalog());
+        while !is_complete {
+            let records;
+            (records, is_complete) =
+                read_records(past, scan_of(Placement::AllSlots, position.after.following())).await?;
+            position = records.iter().fold(position, Position::behind);
+        }
+        if self.database.history_id(&catalog)? != head.history || !self.retains(head.position).await? {
+            return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, "the change feed has moved on while it was read"));
+        }
+        Ok(Position { catalog_version: position.catalog_version.max(catalog.version()), ..position })
+    }
+
+    /// A new epoch, and the end of the feed at it.
+    pub(super) async fn end_now(&self) -> Result<(Head, Position, Arc<dyn Past>), Error> {
+        let head = self.head().await?;
+        let past = self.snapshot().await?;
+        Ok((head, self.end_at(&head, &*past).await?, past))
+    }
+
+    /// A position that the feed had a few seconds ago. `None` if no slot was ever created.
+    pub(super) async fn recent_position(&self) -> Result<Option<Lsn>, Error> {
+        let stored = if self.is_available() { self.retried(|| self.stored_head()).await?.0 } else { None };
+        Ok(stored.map(|head| Lsn(head.position.lsn)))
+    }
+
+    /// `pg_current_wal_lsn()`: a position behind all transactions that committed before the call.
+    pub(crate) async fn current_position(&self) -> Result<Lsn, Error> {
+        match self.recent_position().await? {
+            Some(_) => Ok(Lsn(self.retried(|| self.end_now()).await?.1.lsn)),
+            None => Ok(Lsn(Position::FIRST.lsn)),
+        }
+    }
+}

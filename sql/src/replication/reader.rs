@@ -1,0 +1,186 @@
+//! Reads the entries behind a slot's restart position, together with the catalog that each was written under.
+//!
+//! It holds a few megabytes at most, plus one entry, and no epoch between two reads. After an error it can go on.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use quorate_replication::Lsn;
+use quorate_sql_catalog::replication::SlotLoss;
+
+use super::Feed;
+use super::position::{Header, Position, read_records, scan_of};
+use super::slots::{Slot, lost};
+use crate::catalog::{Catalog, Description};
+use crate::error::Error;
+use crate::storage::changes::{Entry, PLACE_OF_HISTORY, Record, chunk_key, history_key, place_of};
+use crate::storage::{Past, Placement, ReadMode};
+
+const CHUNKS_AT_ONCE: u32 = 16;
+
+pub(super) enum Event {
+    Begin(Header),
+    /// Never [`Entry::Catalog`], which the reader applies itself.
+    Entry(Lsn, Entry),
+    Commit,
+}
+
+/// The record whose entries are being read.
+struct Open {
+    record: Record,
+    /// The number of chunks read so far. The tail counts as the last.
+    chunks_read: u32,
+    unread: BytesMut,
+    next: Lsn,
+    catalog_version: u64,
+}
+
+pub(super) struct Reader {
+    feed: Feed,
+    slot: String,
+    history: u64,
+    /// The boundary behind the last [`Event::Commit`].
+    pub position: Position,
+    /// The catalog of the last entry.
+    pub catalog: Arc<Catalog>,
+    /// The newest epoch that it has read at, and whether `records` has all the rest of that.
+    epoch: (u64, bool),
+    /// `None` was returned for that epoch.
+    is_waiting: bool,
+    records: VecDeque<Record>,
+    open: Option<Open>,
+}
+
+/// The catalog with these objects replaced or dropped.
+fn with_objects(catalog: &Catalog, objects: &[(u32, Option<Bytes>)]) -> Result<Arc<Catalog>, Error> {
+    let ids = Vec::from_iter(objects.iter().map(|(id, _)| *id));
+    let descriptions = objects.iter().filter_map(|(_, descriptor)| descriptor.as_deref()).map(Description::decode);
+    Ok(Arc::new(catalog.refreshed(catalog.version(), &ids, descriptions.collect::<Result<Vec<_>, _>>()?)))
+}
+
+/// Undoes the DDL between a catalog version and an epoch.
+async fn catalog_at(version: u64, past: &dyn Past) -> Result<Arc<Catalog>, Error> {
+    let range = history_key(version + 1, 0)..history_key(u64::MAX, 0);
+    let (mut transaction, mut pages) = (past.begin(), scan_of(PLACE_OF_HISTORY, range).pages());
+    let mut earliest = BTreeMap::new();
+    while let Some(rows) = pages.next(&mut *transaction).await? {
+        for row in rows {
+            let object = row.key.last_chunk().map_or(0, |id| u32::from_be_bytes(*id));
+            earliest.entry(object).or_insert((!row.value.is_empty()).then_some(row.value));
+        }
+    }
+    with_objects(&past.catalog(), &Vec::from_iter(earliest))
+}
+
+impl Reader {
+    /// The first `None` from [`Reader::next`] comes behind all transactions that committed before this call.
+    pub(super) async fn open(feed: &Feed, slot: &Slot) -> Result<Reader, Error> {
+        let past = feed.snapshot().await?;
+        let reader = Reader {
+            feed: feed.clone(),
+            slot: slot.name.clone(),
+            history: slot.history,
+            position: slot.restart,
+            catalog: catalog_at(slot.restart.catalog_version, &*past).await?,
+            epoch: (past.epoch(), false),
+            is_waiting: false,
+            records: VecDeque::new(),
+            open: None,
+        };
+        reader.validate(&*past).await.map(|()| reader)
+    }
+
+    /// Checks that nothing was missing from what it has just read.
+    async fn validate(&self, past: &dyn Past) -> Result<(), Error> {
+        if self.feed.database.history_id(&past.catalog())? != self.history {
+            return Err(lost(&self.slot, SlotLoss::OtherHistory));
+        }
+        if self.feed.retains(self.position).await? {
+            return Ok(());
+        }
+        let overview = self.feed.read_overview().await?;
+        let slot = overview.slots.iter().find(|slot| slot.name == self.slot);
+        match slot.and_then(|slot| slot.loss_in(overview.history)) {
+            Some(loss) => Err(lost(&self.slot, loss)),
+            None => Err(super::slots::in_use(&self.slot, slot.and_then(|slot| slot.holder))),
+        }
+    }
+
+    /// An epoch that is not older than the last one.
+    async fn current_epoch(&self) -> Result<Arc<dyn Past>, Error> {
+        match self.feed.database.past_after(self.epoch.0.saturating_sub(1)).await? {
+            Some(past) => Ok(past),
+            None => self.feed.snapshot().await,
+        }
+    }
+
+    async fn fetch_records(&mut self) -> Result<(), Error> {
+        let past = match self.epoch {
+            (number, true) => self.feed.database.past_after(number).await?,
+            (_, false) => Some(self.current_epoch().await?),
+        };
+        let Some(past) = past else { return Ok(()) };
+        let scan = scan_of(Placement::AllSlots, self.position.after.following());
+        let (records, is_complete) = read_records(&*past, scan).await?;
+        self.validate(&*past).await?;
+        (self.records, self.epoch, self.is_waiting) = (records.into(), (past.epoch(), is_complete), false);
+        Ok(())
+    }
+
+    async fn fetch_chunks(&self, record: &Record, first: u32) -> Result<Vec<Bytes>, Error> {
+        let (past, id) = (self.current_epoch().await?, record.key.id);
+        let numbers = first..record.chunks.min(first + CHUNKS_AT_ONCE);
+        let keys = Vec::from_iter(numbers.map(|number| (place_of(id), chunk_key(id, number))));
+        let chunks = past.begin().get(&keys, ReadMode::Snapshot).await?;
+        self.validate(&*past).await?;
+        chunks
+            .into_iter()
+            .collect::<Option<_>>()
+            .ok_or_else(|| Error::corrupted("a part of a change record is missing"))
+    }
+
+    /// The next event; `None` at the end of an epoch. The call after that looks for a newer epoch.
+    pub(super) async fn next(&mut self) -> Result<Option<Event>, Error> {
+        loop {
+            let Some(open) = &mut self.open else {
+                if self.records.is_empty() && (self.is_waiting || !self.epoch.1) {
+                    self.fetch_records().await?;
+                }
+                return Ok(self.begin_record());
+            };
+            if let Some((entry, size)) = Entry::take(&mut open.unread)? {
+                let lsn = open.next;
+                open.next.0 += size as u64;
+                let Entry::Catalog { version, objects } = entry else { return Ok(Some(Event::Entry(lsn, entry))) };
+                self.catalog = with_objects(&self.catalog, &objects)?;
+                open.catalog_version = version.unwrap_or(open.catalog_version);
+            } else if open.chunks_read < open.record.chunks {
+                let (record, first) = (open.record.clone(), open.chunks_read);
+                let chunks = self.fetch_chunks(&record, first).await?;
+                if let Some(open) = &mut self.open {
+                    open.chunks_read += chunks.len() as u32;
+                    open.unread.extend(chunks);
+                }
+            } else if open.chunks_read == open.record.chunks {
+                open.chunks_read += 1;
+                open.unread.extend_from_slice(&open.record.tail);
+            } else if open.unread.is_empty() {
+                self.position =
+                    Position { catalog_version: open.catalog_version, ..self.position.behind(&open.record) };
+                self.open = None;
+                return Ok(Some(Event::Commit));
+            } else {
+                return Err(Error::corrupted("a change record ends within an entry"));
+            }
+        }
+    }
+
+    fn begin_record(&mut self) -> Option<Event> {
+        self.is_waiting = self.records.is_empty();
+        let (record, catalog_version) = (self.records.pop_front()?, self.position.catalog_version);
+        let header = self.position.header_of(&record);
+        self.open = Some(Open { record, chunks_read: 0, unread: BytesMut::new(), next: header.first, catalog_version });
+        Some(Event::Begin(header))
+    }
+}

@@ -1,0 +1,13 @@
+"""psycopg2's logical replication connection: an exported snapshot, wal2json, and feedback."""
+
+from programs.installers import Pip
+from programs.recipe import Context, Recipe, expect_equal
+
+RECIPE = Recipe(Pip())
+
+
+@RECIPE.check("consume")
+def consume(context: Context) -> None:
+    context.database.sql("CREATE TABLE item (id int PRIMARY KEY); INSERT INTO item VALUES (1)")
+    expect_equal(context.run("python", "consume.py").split(), ["[(1,)]", "[2]", "[3]"], "the snapshot and the changes")
+    context.expect_sql("SELECT count(*) FROM pg_replication_slots", "0")
