@@ -25,8 +25,10 @@ pub(super) struct ChangeCapture {
     identity: Option<Vec<usize>>,
     /// The hashes of the unique keys that held changes have taken. A collision only causes needless reordering.
     taken: HashSet<u64>,
-    /// The row that is being changed has taken one.
-    has_taken: bool,
+    /// The row that is being changed has taken or freed one.
+    moves_key: bool,
+    /// The statement may free a key after it has inserted a row with it.
+    pub watches_inserts: bool,
     must_reorder: bool,
     held: Option<Spool>,
 }
@@ -73,18 +75,30 @@ impl Change {
 impl ChangeCapture {
     pub(super) fn new(table: &Table) -> ChangeCapture {
         let identity = table.identity_columns();
-        ChangeCapture { identity, taken: HashSet::new(), has_taken: false, must_reorder: false, held: None }
+        ChangeCapture {
+            identity,
+            taken: HashSet::new(),
+            moves_key: false,
+            watches_inserts: false,
+            must_reorder: false,
+            held: None,
+        }
     }
 
-    /// Notes that the row which is being updated gets this unique key.
-    pub(super) fn note_taken(&mut self, key: &[u8]) {
-        self.has_taken = true;
-        self.taken.insert(xxh3_64(key));
+    /// Notes that the row which is being changed gets this unique key.
+    pub(super) fn note_taken(&mut self, key: &[u8], is_insert: bool) {
+        if !is_insert || self.watches_inserts {
+            self.moves_key = true;
+            self.taken.insert(xxh3_64(key));
+        }
     }
 
     /// Notes that the row which is being changed gives up this unique key.
     pub(super) fn note_freed(&mut self, key: &[u8]) {
-        self.must_reorder |= !self.taken.is_empty() && self.taken.contains(&xxh3_64(key));
+        if !self.taken.is_empty() {
+            self.moves_key = true;
+            self.must_reorder |= self.taken.contains(&xxh3_64(key));
+        }
     }
 
     /// Logs a change whose keys have been noted. The new row comes whole and in its stored form.
@@ -96,7 +110,7 @@ impl ChangeCapture {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (table, has_taken) = (&target.table, std::mem::take(&mut self.has_taken));
+        let (table, moves_key) = (&target.table, std::mem::take(&mut self.moves_key));
         let kind = match (old, &new) {
             (None, _) => Kind::Insert,
             (_, None) => Kind::Delete,
@@ -107,7 +121,7 @@ impl ChangeCapture {
             }
         };
         let old =
-            old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || has_taken).map(|(old, identity)| {
+            old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || moves_key).map(|(old, identity)| {
                 let mut stored = vec![Value::Null; table.layout.len()];
                 identity.iter().for_each(|at| stored[table.columns[*at].id] = old[*at].clone());
                 target.codec.encode(&stored)

@@ -35,6 +35,7 @@ pub async fn merge(
     let table = &plan.target.table;
     let mut changes = Changes::new(plan.target.clone(), plan.returning.as_ref(), run).calling(plan);
     changes.checks = &plan.checks;
+    changes.writer().mix_changes();
     if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }

@@ -114,6 +114,9 @@ impl PartitionWriter {
             if self.checks_keys {
                 writer.check_all_keys();
             }
+            if self.events.len() > 1 {
+                writer.mix_changes();
+            }
             LeafWriter { writer, triggers: Triggers::of(target, &self.events, &run.context) }
         });
         let left = std::mem::replace(&mut self.current, entered);

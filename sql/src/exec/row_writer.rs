@@ -157,6 +157,11 @@ impl RowWriter {
         RowWriter { capture: None, ..RowWriter::new(target, KeyCheck::Storage) }
     }
 
+    /// Declares that the statement both inserts rows and changes others, in no certain order.
+    pub(super) fn mix_changes(&mut self) {
+        self.capture.iter_mut().for_each(|capture| capture.watches_inserts = true);
+    }
+
     /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
     pub(super) fn check_all_keys(&mut self) {
         self.checks_all = true;
@@ -352,6 +357,11 @@ impl RowWriter {
             if before == after {
                 continue;
             }
+            if let Some(capture) = self.capture.as_mut().filter(|_| index.role == Role::Exclusion) {
+                // Different values can conflict, so the whole constraint counts as one key.
+                before.iter().for_each(|_| capture.note_freed(&index.id.to_be_bytes()));
+                after.iter().for_each(|_| capture.note_taken(&index.id.to_be_bytes(), fate == Fate::Inserted));
+            }
             if let Some(before) = before {
                 let is_weak = context.settings.isolation() != Isolation::Serializable;
                 if is_weak && before.exclusive && index.role != Role::Anchor && self.vacated.len() < KEYS_AT_ONCE {
@@ -362,7 +372,10 @@ impl RowWriter {
                     let lock = index.is_whole(&values).then(|| group_lock(table, index, &values)).transpose()?;
                     self.vacated.extend(lock.filter(|lock| !self.vacated.contains(lock)));
                 }
-                self.capture.iter_mut().for_each(|capture| capture.note_freed(&before.key));
+                self.capture
+                    .iter_mut()
+                    .filter(|_| before.exclusive)
+                    .for_each(|capture| capture.note_freed(&before.key));
                 remove(index, before, is_weak, transaction).await?;
             }
             let Some(mut after) = after else { continue };
@@ -420,8 +433,8 @@ impl RowWriter {
     }
 
     async fn put(&mut self, record: Record, fate: Fate, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        if let Some(capture) = self.capture.as_mut().filter(|_| record.exclusive && fate != Fate::Inserted) {
-            capture.note_taken(&record.key);
+        if let Some(capture) = self.capture.as_mut().filter(|_| record.exclusive) {
+            capture.note_taken(&record.key, fate == Fate::Inserted);
         }
         match fate {
             Fate::Inserted if self.to_check > 0 => self.inserted.push(record),

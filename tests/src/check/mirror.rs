@@ -83,9 +83,14 @@ impl Mirror {
         Mirror { total: total(&rows), rows, position, applied: 0, repeated: 0, seen: HashMap::new(), stream: None }
     }
 
+    /// Leaves the slot without a consumer.
+    pub fn disconnect(&mut self) {
+        self.stream = None;
+    }
+
     /// Streams from this gateway from now on.
     pub async fn connect(&mut self, gateways: &Gateways, index: usize) {
-        self.stream = None;
+        self.disconnect();
         let connection = eventually("the slot can be read", SETTLE, async || {
             let mut connection = Replicator::connect(gateways.ports[index], &gateways.database).await?;
             connection.start(NAME, Lsn(0), &format!("(proto_version '1', publication_names '{NAME}')")).await?;

@@ -95,17 +95,22 @@ async fn nothing_is_missing_after_kills_ddl_and_moves_under_load() {
     grid.restart(3);
     grid.settled().await;
 
-    for clause in ["DISTRIBUTE BY HOME (7)", "DISTRIBUTE BY HASH (id)", "ALTER amount TYPE numeric"] {
+    for clause in ["DISTRIBUTE BY HOME (7)", "DISTRIBUTE BY HASH (id)", "ALTER amount TYPE bigint USING amount + 0"] {
         must(&grid, &format!("ALTER TABLE transfer {clause}")).await;
         mirror.progress(20).await;
     }
-    for (sets, gateway) in [(5, 0), (2, 2)] {
+    // The first redistribution happens under a running stream, and the second moves records that were not read yet.
+    for sets in [5, 2] {
+        bank.progress(100).await;
         grid.admin().must(&format!("dbDistribute demo -replicaSets {sets} -apply -nowait")).await;
-        // Half of the records move before they are read.
-        mirror.progress(100).await;
         distribution::map(&grid, "it is done", |reply| reply.goal == 0).await;
-        mirror.connect(&gateways, gateway).await;
+        bank.progress(50).await;
+        if sets == 5 {
+            mirror.progress(150).await;
+            mirror.disconnect();
+        }
     }
+    mirror.connect(&gateways, 2).await;
     bank.finish().await.unwrap();
     mirror.compare(&mut grid.session(1)).await.unwrap();
     grid.finish().await;
