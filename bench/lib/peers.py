@@ -59,6 +59,7 @@ def argument_parser(name: str, description: str | None) -> argparse.ArgumentPars
     group.add_argument("--postgres-url", metavar="URL", help="use a running PostgreSQL")
     group.add_argument("--instances", type=positive, default=3, metavar="N", help="default: 3")
     group.add_argument("--replica-sets", type=positive, default=3, metavar="N", help="default: 3")
+    group.add_argument("--placement", choices=("hash", "auto"), default="hash", help="of the database (default: hash)")
     group.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     group.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
     return parser
@@ -97,6 +98,9 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
             shape, limit = (arguments.instances, arguments.replica_sets), servers.EQUAL_CACHE_MEMORY_LIMIT_MIB
             grid = servers.Quorate(arguments.quorate, f"{folder}/quorate", *shape, memory_limit_mib=limit)
             quorate = Peer("Quorate", start(grid), grid)
+        if arguments.placement == "auto":
+            with quorate.connect() as connection:
+                connection.execute(f"ALTER DATABASE {connection.info.dbname} PLACEMENT auto".encode())
         yield Peer("PostgreSQL", postgres), quorate
 
 

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from clients import Clients, Totals, Workload
+from moves import await_moves
 from tenants import Tenants
 
 import peers
@@ -30,10 +31,6 @@ from peers import BenchmarkError, Connection
 
 TARGET = 3
 WORKLOADS = ("tpcc", "tenant-column", "tenant-schemas")
-# The advisor needs two periods for a move, and reviews a little late.
-PERIOD_SECONDS, QUIET_SECONDS = 3, 15
-MOVE_SECONDS_MAX = 600
-PLACEMENTS = "SELECT schemaname, tablename, distribution FROM quorate_tables ORDER BY 1, 2"
 
 Check = Callable[[Counter[str]], bool]
 
@@ -125,28 +122,6 @@ def cost(grid: LocalGrid, clients: Clients, idle: Usage, seconds: float) -> Cost
     rate = totals.transactions / totals.seconds
     times = [1000 * (used - base) / rate for used, base in zip(busy.cpu, idle.cpu, strict=True)]
     return Cost(max(times), sum(times), (busy.messages - idle.messages) / rate)
-
-
-def await_moves(admin: Connection, clients: Clients, mode: str) -> Totals:
-    """Runs the clients until no table has moved for a while, and then pauses the advisor."""
-    for setting in (f"moves_period = {PERIOD_SECONDS}", "moves_rate = 1", f"moves = '{mode}'"):
-        admin.execute(f"ALTER DATABASE bench SET quorate.placement_{setting}".encode())
-    totals, placements = Totals(), admin.execute(PLACEMENTS).fetchall()
-    start = changed = time.monotonic()
-    # The first move may have to wait for enough samples.
-    quiet = 4 * QUIET_SECONDS
-    while time.monotonic() < changed + quiet:
-        if time.monotonic() > start + MOVE_SECONDS_MAX:
-            raise BenchmarkError(f"tables are still moving after {MOVE_SECONDS_MAX} s")
-        clients.run(PERIOD_SECONDS, totals)
-        before, placements = placements, admin.execute(PLACEMENTS).fetchall()
-        if placements != before or admin.execute("SELECT 1 FROM pg_stat_progress_create_index").fetchall():
-            changed, quiet = time.monotonic(), QUIET_SECONDS
-    admin.execute("ALTER DATABASE bench SET quorate.placement_moves = off")
-    kinds = Counter(re.sub(r"HOME \(\d+\)", "another HOME", distribution) for *_, distribution in placements)
-    summary = ", ".join(f"{count} {kind}" for kind, count in sorted(kinds.items()))
-    print(f"  after {changed - start:.0f} s of moves: {summary}", flush=True)
-    return totals
 
 
 def measure(arguments: argparse.Namespace, name: str, instances: int) -> Result:

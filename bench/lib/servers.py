@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Sequence
 
+DEMO_PEER_PORT_OFFSET = 10
 SMALL_MEMORY_LIMIT_MIB = 512
 # The memory_limit at which the block cache is as large as PostgreSQL's shared_buffers.
 EQUAL_CACHE_MEMORY_LIMIT_MIB = 1856
@@ -135,6 +136,13 @@ class Quorate(Server):
             if line.strip() == "ready":
                 return
         raise RuntimeError(f"{' '.join(command)} ended before it was ready")
+
+    def log_entries(self) -> int:
+        """The number of entries that the Raft logs of all replica sets have had."""
+        address = f"127.0.0.1:{self.ports[0] + DEMO_PEER_PORT_OFFSET}"
+        status = run([f"{self.program}-admin", "--at", address, "--json", "dbStatus", self.database, "-details"])
+        sets = json.loads(status)["details"]
+        return sum(max(int(element["last"]) for element in it["elements"]) for it in sets)
 
     def describe_memory(self) -> str:
         with open(f"{self.folder}/instance1/instance.log", encoding="utf-8") as log:

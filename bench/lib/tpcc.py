@@ -2,7 +2,7 @@
 
 The clients have no think time, so the figures are not comparable with published TPC-C results. Both servers get the
 same schema, and Quorate gets no ANALYZE. On running servers, the tables tpcc_* are replaced, and stay after the run.
-The target applies to clients on all instances.
+The targets apply to `--placement auto`.
 """
 
 import argparse
@@ -12,6 +12,7 @@ import time
 from dataclasses import dataclass, field
 
 from clients import Clients, Totals
+from moves import await_moves
 
 import peers
 import report
@@ -20,7 +21,7 @@ from peers import BenchmarkError, Peer
 from tpcc_data import Size
 from tpcc_transactions import MIX, workload
 
-TARGET = 0.5
+TARGET_ALL_GATEWAYS, TARGET_ONE_GATEWAY = 0.5, 0.65
 
 
 @dataclass
@@ -32,6 +33,7 @@ class Subject:
     prefix: str = "tpcc_"
     distributed: bool = False
     totals: Totals = field(default_factory=Totals)
+    log_entries: int = 0
 
     @property
     def throughput(self) -> float:
@@ -62,6 +64,9 @@ def parse_arguments() -> argparse.Namespace:
         "--one-gateway", action="store_false", dest="all_gateways", help="connect all clients to the first instance"
     )
     parser.add_argument("--distribute", action="store_true", help="also run Quorate with tables hashed by warehouse")
+    parser.add_argument(
+        "--moves", choices=("on", "duplicate"), help="with --placement auto, let the advisor move the tables first"
+    )
     parser.add_argument("--analyze", action="store_true", help="run ANALYZE on Quorate too")
     return parser.parse_args()
 
@@ -101,10 +106,21 @@ def print_results(subjects: list[Subject]) -> None:
             f"{len(it.totals.latencies['new-order']) * 60 / it.totals.seconds:.0f}",
             f"{it.throughput / subjects[0].throughput:.2f}",
             f"{it.totals.client_cpu / it.totals.seconds:.2f}",
+            f"{it.log_entries / it.totals.transactions:.2f}" if it.log_entries else "–",
         ]
         for it in subjects
     ]
-    print(f"\n{report.markdown(['Server', 'tps', 'New orders a minute', 'Ratio', 'Client cores'], lines)}\n")
+    header = ["Server", "tps", "New orders a minute", "Ratio", "Client cores", "Log entries a transaction"]
+    print(f"\n{report.markdown(header, lines)}\n")
+
+
+def run_round(subject: Subject, clients: Clients, seconds: float) -> float:
+    """Returns the transactions per second."""
+    grid, before = subject.peer.grid, subject.totals.transactions
+    entries = grid.log_entries() if grid else 0
+    clients.run(seconds, subject.totals)
+    subject.log_entries += grid.log_entries() - entries if grid else 0
+    return (subject.totals.transactions - before) / seconds
 
 
 def main() -> bool:
@@ -123,22 +139,25 @@ def main() -> bool:
             gateways = range(arguments.clients) if arguments.all_gateways else [0] * arguments.clients
             connections = [cleanup.enter_context(subject.peer.connect(arguments.isolation, it)) for it in gateways]
             clients = Clients(connections, workload(subject.prefix, size))
+            if arguments.moves and subject is subjects[1]:
+                with quorate.connect() as admin:
+                    admin.execute("SELECT pg_stat_statements_reset()")
+                    await_moves(admin, clients, arguments.moves)
             clients.run(arguments.warm_up, Totals())
             runs.append((subject, clients))
         for number in range(1, arguments.rounds + 1):
             for subject, clients in runs:
-                before = subject.totals.transactions
-                clients.run(arguments.seconds, subject.totals)
-                rate = (subject.totals.transactions - before) / arguments.seconds
+                rate = run_round(subject, clients, arguments.seconds)
                 print(f"Round {number}, {subject.name}: {rate:.0f} tps", flush=True)
         print_results(subjects)
         for subject, clients in runs:
             check(subject, size, clients)
     ratio = subjects[1].throughput / subjects[0].throughput
-    clients_on = "all instances" if arguments.all_gateways and len(quorate.urls) > 1 else "one instance"
-    verdict = peers.verdict(ratio >= TARGET)
-    print(f"Throughput with the unmodified schema, clients on {clients_on}: {ratio:.2f} (at least {TARGET}: {verdict})")
-    return ratio >= TARGET
+    is_spread = arguments.all_gateways and len(quorate.urls) > 1
+    clients_on, target = ("all instances", TARGET_ALL_GATEWAYS) if is_spread else ("one instance", TARGET_ONE_GATEWAY)
+    verdict = peers.verdict(ratio >= target)
+    print(f"Throughput with the unmodified schema, clients on {clients_on}: {ratio:.2f} (at least {target}: {verdict})")
+    return ratio >= target
 
 
 if __name__ == "__main__":
