@@ -474,6 +474,12 @@ pub enum Operation {
     ReleaseLocks(TxnId, Box<LockRelease>),
     /// An [`Operation::Commit`] or [`Operation::Prepare`] that relies on locks. From feature level 4 on.
     Claiming(Box<(LockClaims, Operation)>),
+    /// [`Operation::Freeze`] for a cut through only some sets. Answered by [`Reply::FrozenPartial`]. From feature level
+    /// 4 on.
+    FreezePartial {
+        /// As in [`Operation::Freeze`].
+        first: bool,
+    },
 }
 
 impl Operation {
@@ -711,6 +717,17 @@ pub enum Reply {
     Unchanged(bool),
     /// To [`Operation::LockKeys`].
     LockedKeys(Box<LockedKeys>),
+    /// [`Reply::Frozen`], where `at` also covers the commit timestamps of all resolved transactions.
+    FrozenPartial {
+        /// The term in which it is frozen.
+        term: Term,
+        /// Names the freeze in this term.
+        freeze: u64,
+        /// The lowest timestamp that a cut may have.
+        at: Timestamp,
+        /// The participants of its unresolved prepares, which the cut must freeze too.
+        participants: Vec<SetId>,
+    },
 }
 
 /// Why there is no [`Reply`].

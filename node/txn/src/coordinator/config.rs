@@ -58,6 +58,8 @@ pub struct Breaks {
     pub raise: bool,
     /// Take the highest of the sets' timestamps for a cut without freezing them (rule 17).
     pub cut: bool,
+    /// A partial cut freezes only the sets that it reads (rule 17).
+    pub partial_cut: bool,
     /// Call a transaction finished although its outcome is not told everywhere (rule 10).
     pub forget: bool,
     /// Repeat a commit that lost with its writes alone, without reading again.

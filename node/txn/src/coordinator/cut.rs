@@ -1,13 +1,17 @@
-//! Cuts through all sets, for transactions that only read (rule 17 in `docs/internals/transactions.md`).
+//! Cuts through the sets, for transactions that only read (rule 17 in `docs/internals/transactions.md`).
 //!
 //! One task makes them, one after the other; a cut serves all sessions that asked for one before it began, so it shows
 //! everything acknowledged before they asked. The first set is frozen, where gateways take turns, then the others, then all are told the
 //! highest of their timestamps, which thaws them. If any of them does not take part, or was not frozen all the time, there is no cut, and another is tried.
 //!
-//! A set that is not there must not make the others stand still again and again: it is suspect until it answers something, and
-//! while any set is, there are no cuts. Who gets none reads as other transactions do, and validates.
+//! A *partial* cut is read in only some sets. A transaction that is prepared in one of those can get its last timestamp
+//! elsewhere, so the cut also freezes the participants of such transactions. It cannot be read in these further sets,
+//! whose own prepared transactions it has not followed.
+//!
+//! A set that is not there must not make the others stand still again and again: it is suspect until it answers
+//! something, and meanwhile no cut goes through it. Who gets none reads as other transactions do, and validates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -28,7 +32,7 @@ const ATTEMPTS_MAX: usize = 10;
 #[derive(Debug)]
 pub(crate) struct Cut {
     pub(crate) snapshot: Timestamp,
-    /// What an element of each set must have applied to be read at the cut.
+    /// What an element of each readable set must have applied to be read at the cut.
     pub(crate) indexes: BTreeMap<SetId, LogIndex>,
 }
 
@@ -36,65 +40,93 @@ pub(crate) struct Cut {
 #[derive(Debug)]
 pub(crate) struct Wanted {
     sets: Vec<SetId>,
+    /// Other sets may take part in commits too.
+    is_partial: bool,
     answer: oneshot::Sender<Option<Arc<Cut>>>,
 }
 
 /// A set that is frozen.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Frozen {
     term: Term,
     freeze: u64,
     at: Timestamp,
+    /// For a partial cut, those of its unresolved prepares.
+    participants: Vec<SetId>,
 }
 
 impl Shared {
     /// A cut through these sets; `None` if there cannot be one now.
-    pub(crate) async fn cut(&self, sets: &[SetId]) -> Result<Option<Arc<Cut>>, TxnError> {
+    pub(crate) async fn cut(&self, sets: &[SetId], is_partial: bool) -> Result<Option<Arc<Cut>>, TxnError> {
         // Another task freezes and thaws each set.
         quorate_budget::Charge::current().add_requests(2 * sets.len());
         let (answer, cut) = oneshot::channel();
-        self.cuts.send(Wanted { sets: sets.to_vec(), answer }).map_err(|_| TxnError::Cancelled)?;
+        self.cuts.send(Wanted { sets: sets.to_vec(), is_partial, answer }).map_err(|_| TxnError::Cancelled)?;
         cut.await.map_err(|_| TxnError::Cancelled)
     }
 
-    async fn make_cut(self: &Arc<Self>, sets: &[SetId]) -> Option<Cut> {
-        let links: Vec<Arc<SetLink>> = sets.iter().map(|set| self.link(*set)).collect();
+    fn is_any_suspect<'a>(self: &Arc<Self>, sets: impl IntoIterator<Item = &'a SetId>) -> bool {
+        sets.into_iter().any(|set| self.link(*set).suspect.load(Ordering::Acquire))
+    }
+
+    async fn make_cut(self: &Arc<Self>, sets: &[SetId], is_partial: bool) -> Option<Cut> {
         let mut backoff = Backoff::new();
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
                 backoff.pause().await;
             }
-            if links.iter().any(|link| link.suspect.load(Ordering::Acquire)) {
+            if self.is_any_suspect(sets) {
                 return None;
             }
+            let mut links: Vec<Arc<SetLink>> = sets.iter().map(|set| self.link(*set)).collect();
             let (first, others) = links.split_first()?;
-            let Some(turn) = self.freeze(first, true).await else { continue };
+            let Some(turn) = self.freeze(first, true, is_partial).await else { continue };
             let mut frozen = vec![Some(turn)];
-            frozen.extend(join_all(others.iter().map(|link| self.freeze(link, false))).await);
-            if frozen.iter().any(Option::is_none) {
+            frozen.extend(join_all(others.iter().map(|link| self.freeze(link, false, is_partial))).await);
+            let named = frozen.iter().flatten().flat_map(|frozen| frozen.participants.iter().copied());
+            let further: BTreeSet<SetId> =
+                named.filter(|set| !sets.contains(set) && !self.config.breaks.partial_cut).collect();
+            let is_hopeless = further.iter().any(|set| self.has_ended(*set)) || self.is_any_suspect(&further);
+            if !is_hopeless && frozen.iter().all(Option::is_some) {
+                links.extend(further.iter().map(|set| self.link(*set)));
+                frozen.extend(join_all(links[sets.len()..].iter().map(|link| self.freeze(link, false, false))).await);
+            }
+            if is_hopeless || frozen.iter().any(Option::is_none) {
                 let thaw = links.iter().zip(&frozen).filter_map(|(link, frozen)| Some((link, frozen.as_ref()?)));
                 join_all(thaw.map(|(link, frozen)| self.end_freeze(link, frozen, None))).await;
+                if is_hopeless {
+                    return None;
+                }
                 continue;
             }
             let Some(at) = frozen.iter().flatten().map(|frozen| frozen.at).max() else { continue };
             let cuts = links.iter().zip(&frozen).map(|(link, frozen)| async move {
                 Some((link.set, self.end_freeze(link, frozen.as_ref()?, Some(at)).await?))
             });
-            if let Some(indexes) = join_all(cuts).await.into_iter().collect() {
-                return Some(Cut { snapshot: at, indexes });
+            if let Some(indexes) = join_all(cuts).await.into_iter().collect::<Option<Vec<_>>>() {
+                return Some(Cut { snapshot: at, indexes: indexes.into_iter().take(sets.len()).collect() });
             }
         }
         None
     }
 
-    async fn freeze(&self, link: &SetLink, first: bool) -> Option<Frozen> {
+    async fn freeze(&self, link: &SetLink, first: bool, is_partial: bool) -> Option<Frozen> {
         let naive = self.config.breaks.cut;
-        let freeze = if naive { Operation::Snapshot { at: None, proof: true } } else { Operation::Freeze { first } };
+        let freeze = match is_partial {
+            _ if naive => Operation::Snapshot { at: None, proof: true },
+            true => Operation::FreezePartial { first },
+            false => Operation::Freeze { first },
+        };
         let answer = self.call(link, freeze);
         match tokio::time::timeout(self.config.freeze_patience, answer).await {
             Ok(Ok(response)) => match response.result {
-                Ok(Reply::Frozen { term, freeze, at }) => Some(Frozen { term, freeze, at }),
-                Ok(Reply::Snapshot { snapshot, .. }) if naive => Some(Frozen { term: 0, freeze: 0, at: snapshot }),
+                Ok(Reply::Frozen { term, freeze, at }) => Some(Frozen { term, freeze, at, participants: Vec::new() }),
+                Ok(Reply::FrozenPartial { term, freeze, at, participants }) => {
+                    Some(Frozen { term, freeze, at, participants })
+                }
+                Ok(Reply::Snapshot { snapshot, .. }) if naive => {
+                    Some(Frozen { term: 0, freeze: 0, at: snapshot, participants: Vec::new() })
+                }
                 // Refused, or about to change its leader.
                 _ => None,
             },
@@ -127,10 +159,15 @@ pub(crate) async fn serve(shared: Arc<Shared>, mut wanted: mpsc::UnboundedReceiv
         while let Ok(next) = wanted.try_recv() {
             all.push(next);
         }
+        // These would spoil the cut for those who need other sets.
+        for refused in all.extract_if(.., |wanted| shared.is_any_suspect(&wanted.sets)) {
+            drop(refused.answer.send(None));
+        }
+        let is_partial = all.iter().any(|wanted| wanted.is_partial);
         let mut sets: Vec<SetId> = all.iter().flat_map(|wanted| wanted.sets.iter().copied()).collect();
         sets.sort_unstable();
         sets.dedup();
-        let cut = shared.make_cut(&sets).await.map(Arc::new);
+        let cut = shared.make_cut(&sets, is_partial).await.map(Arc::new);
         for wanted in all {
             // Whoever has stopped waiting needs no answer.
             let _ = wanted.answer.send(cut.clone());

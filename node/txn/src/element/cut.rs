@@ -6,13 +6,13 @@
 //! frozen and none has thawed, at which every transaction has either all its timestamps, which lie at or below the cut, or still
 //! misses one, which will lie above. That instant is the reader's place in the order of transactions.
 //!
-//! One set, the same for all gateways, is frozen before the others. There cuts take turns, and after each writers have as much time as it
-//! took; so they have it in all sets at once.
+//! The lowest set of a cut is frozen before the others. There cuts take turns, and after each writers have as much time
+//! as it took. Cuts through the same sets thus leave writers that time in all of them at once.
 //!
 //! A freeze is a promise in memory. It ends with its term, and by itself when the gateway is too slow; then the cut is refused
 //! and the gateway begins again. So a gateway that dies holds writers up for [`Options::freeze_max`] at most.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[cfg(doc)]
@@ -103,8 +103,9 @@ impl Freezes {
 }
 
 impl ReplicaSet {
-    /// See [`Operation::Freeze`](crate::protocol::Operation::Freeze).
-    pub(super) async fn freeze(&self, first: bool) -> Result<Reply, Failure> {
+    /// See [`Operation::Freeze`](crate::protocol::Operation::Freeze), and
+    /// [`Operation::FreezePartial`](crate::protocol::Operation::FreezePartial).
+    pub(super) async fn freeze(&self, first: bool, is_partial: bool) -> Result<Reply, Failure> {
         let refused = Err(Failure::Refused(Refusal::Thawed));
         let turn_ends = self.now() + TURN_MAX;
         let (term, freeze, at) = loop {
@@ -141,7 +142,14 @@ impl ReplicaSet {
             self.thaw(term, freeze)?;
             return refused;
         }
-        Ok(Reply::Frozen { term, freeze, at })
+        if !is_partial {
+            return Ok(Reply::Frozen { term, freeze, at });
+        }
+        // Outcomes are applied during a freeze too. Under one lock, a transaction is either listed or below `at`.
+        let state = self.leading_state()?;
+        let participants = BTreeSet::from_iter(state.prepared.values().flat_map(|it| &it.participants).copied());
+        let at = if self.options.breaks.late_outcomes { at } else { at.max(state.logged) };
+        Ok(Reply::FrozenPartial { term, freeze, at, participants: Vec::from_iter(participants) })
     }
 
     /// See [`Operation::Cut`](crate::protocol::Operation::Cut).

@@ -179,6 +179,8 @@ pub struct Breaks {
     pub freeze: bool,
     /// Answer that all is frozen while commits are in flight (rule 17).
     pub drain: bool,
+    /// In a partial cut, ignore transactions that were resolved while the freeze drained (rule 17).
+    pub late_outcomes: bool,
     /// Take part in a cut although the freeze is over, or was another leader's (rule 17).
     pub thawed: bool,
     /// Go on preparing, and taking outcomes of, transactions that have lost a participant (rule 18).
@@ -507,7 +509,8 @@ impl ReplicaSet {
             Operation::ReadCut { at, index, patience, reads } => {
                 Box::pin(self.read_cut(at, index, &patience, &reads)).await
             }
-            Operation::Freeze { first } => Box::pin(self.freeze(first)).await,
+            Operation::Freeze { first } => Box::pin(self.freeze(first, false)).await,
+            Operation::FreezePartial { first } => Box::pin(self.freeze(first, true)).await,
             Operation::Cut { term, freeze, at } => Box::pin(self.cut(term, freeze, at)).await,
             Operation::Lock { patience, keys } => Box::pin(self.lock_keys(patience, keys)).await,
             Operation::LockRows(request) => Box::pin(self.lock_rows(&request)).await,

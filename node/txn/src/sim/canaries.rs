@@ -61,6 +61,12 @@ fn canaries() -> Vec<Canary> {
         canary("17: nothing is stamped while frozen", 2166, &[Cuts, Straddle], element(|b| b.freeze = true)),
         canary("17: frozen all the time", 1134, &[Cuts, Straddle, Slow], element(|b| b.thawed = true)),
         canary("17: the highest timestamp is no cut", 236, &[Cuts, Straddle], coordinator(|b| b.cut = true)),
+        canary(
+            "17: a partial cut follows prepares",
+            149,
+            &[Cuts, PartialCuts, Straddle, Slow],
+            coordinator(|b| b.partial_cut = true),
+        ),
         canary("20: what a pinned epoch sees is kept", 1, &[Epochs, Garbage], element(|b| b.pins = true)),
         canary("20: all sets mark an epoch", 1, &[Epochs, Garbage], coordinator(|b| b.mark = true)),
         canary("20: outcomes below an epoch are awaited", 1, &[Epochs, Slow], element(|b| b.undecided = true)),

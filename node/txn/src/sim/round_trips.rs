@@ -307,7 +307,8 @@ fn requests_with_3_12_and_48_sets() {
             });
             let index_at_home = index_at_home.await;
             let snapshot = grid.cost(async |txn| txn.take_cut(&grid.sets).await.map(drop)).await;
-            [block(&[1]).await, block(&[1, 2]).await, index_at_home, grid.index_read().await, snapshot]
+            let partial = grid.cost(async |txn| txn.take_partial_cut(&[1]).await.map(drop)).await;
+            [block(&[1]).await, block(&[1, 2]).await, index_at_home, grid.index_read().await, snapshot, partial]
         })
     });
     let of = |case: usize| costs.map(|costs| costs[case]);
@@ -316,4 +317,5 @@ fn requests_with_3_12_and_48_sets() {
     assert_eq!(of(2), [(1, 1); 3], "an index read of a table at home");
     assert_eq!(of(3), [(3, 6), (3, 7), (3, 7)], "an index read of a hashed table");
     assert_eq!(of(4), [(3, 6), (3, 24), (3, 96)], "a global read snapshot");
+    assert_eq!(of(5), [(2, 2); 3], "a read snapshot of one set");
 }

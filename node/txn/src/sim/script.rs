@@ -14,7 +14,7 @@
 //!     T: counters                       its reads since the last such command
 //!     T: savepoint N                    T: release N        T: back N           to savepoint N
 //!     T: view-then-lock KEY KEY         as REPEATABLE READ does without a cut, a second apart
-//!     T: cut                            its snapshot is a cut through A and B
+//!     T: cut [A]                        its snapshot is a cut through A and B, or a partial one
 //!     T: validate                       T: commit           T: rollback         T: wait [ms=N]
 //!     T: abandon                        its client goes away in the middle of a step
 //!     T: id                             gives it its id, for `ask`
@@ -485,6 +485,8 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("rule17_leader", element(|b| b.horizon = true)),
         ("rule17_leader", Broken { false_proofs: true, ..Broken::default() }),
         ("rule17_late", element(|b| b.thawed = true)),
+        ("rule17_partial", coordinator(|b| b.partial_cut = true)),
+        ("rule17_partial_late", element(|b| b.late_outcomes = true)),
         ("rule17_prepared", element(|b| b.wait_intents = true)),
         ("rule31_guards", element(|b| b.tenure = true)),
         ("doubt_gateway", element(|b| b.refusal = true)),

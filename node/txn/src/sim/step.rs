@@ -21,21 +21,39 @@ pub(super) struct Done {
 pub(super) enum Step {
     Get(Vec<String>),
     Lock(Vec<String>),
-    LockSets { keys: Vec<String>, if_held: IfHeld },
-    LockRows { keys: Vec<String>, mode: LockMode },
+    LockSets {
+        keys: Vec<String>,
+        if_held: IfHeld,
+    },
+    LockRows {
+        keys: Vec<String>,
+        mode: LockMode,
+    },
     Check([String; 2]),
     Guard(String),
     RelyOn(String),
     Unlock(u64),
     ViewThenLock([String; 2]),
-    Scan { set: SetId, reverse: bool, rows: u32 },
-    Ranges { ranges: Vec<String>, reverse: bool, rows: u32 },
+    Scan {
+        set: SetId,
+        reverse: bool,
+        rows: u32,
+    },
+    Ranges {
+        ranges: Vec<String>,
+        reverse: bool,
+        rows: u32,
+    },
     Counters,
-    Put { writes: Vec<(String, Option<String>)>, insert: bool },
+    Put {
+        writes: Vec<(String, Option<String>)>,
+        insert: bool,
+    },
     Savepoint(u64),
     Release(u64),
     Back(u64),
-    Cut,
+    /// Through these sets, or through all.
+    Cut(Vec<SetId>),
     Validate,
     Commit,
     Rollback,
@@ -76,7 +94,7 @@ impl Step {
             "savepoint" => Step::Savepoint(words.first().ok_or("which number?")?.parse()?),
             "release" => Step::Release(words.first().ok_or("which number?")?.parse()?),
             "back" => Step::Back(words.first().ok_or("which number?")?.parse()?),
-            "cut" => Step::Cut,
+            "cut" => Step::Cut(words.iter().map(|set| number_of(set)).collect::<Result<_, _>>()?),
             "validate" => Step::Validate,
             "commit" => Step::Commit,
             "rollback" => Step::Rollback,
@@ -215,8 +233,11 @@ impl Step {
             Step::Savepoint(number) => txn.savepoint(number),
             Step::Release(number) => txn.release(number),
             Step::Back(number) => txn.roll_back_to(number)?,
-            Step::Cut if txn.take_cut(&[1, 2]).await? => text.push("cut".into()),
-            Step::Cut => text.push("no cut".into()),
+            Step::Cut(sets) => {
+                let is_cut =
+                    if sets.is_empty() { txn.take_cut(&[1, 2]).await? } else { txn.take_partial_cut(&sets).await? };
+                text.push(if is_cut { "cut" } else { "no cut" }.into());
+            }
             Step::Validate => txn.validate().await?,
             Step::Commit | Step::Rollback => unreachable!("these consume the transaction"),
         }

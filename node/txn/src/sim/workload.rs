@@ -127,12 +127,21 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
     if cut {
         reads = rng.sample(&world.keys(), world.keys().len());
     }
+    let mut sets: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
+    let is_partial = cut && world.has(Feature::PartialCuts) && rng.chance(80);
+    if is_partial {
+        sets = rng.sample(&sets, rng.within(1, sets.len().max(2) - 1));
+    }
+    // Batches choose their own keys.
+    let leaves_cut = is_partial && (world.has(Feature::Batches) || rng.chance(10));
+    reads.retain(|key| leaves_cut || sets.contains(&place(*key).0));
     let locks = world.has(Feature::Locks);
     let searches = world.has(Feature::Searches);
     let queues = searches || (world.has(Feature::Levels) && rng.chance(50));
     let options = Options { shared_locks: locks && !cut && rng.chance(10), queues, ..Options::default() };
     let mut session = Session::begin(world, gateway, options);
-    let mut ended = if cut { session.take_cut().await } else { Ok(()) };
+    let mut ended = if cut { session.take_cut(&sets, is_partial).await } else { Ok(()) };
+    session.cut &= !leaves_cut;
     if let Some((set, _)) = reads.first().copied().map(place).filter(|_| world.has(Feature::Local)) {
         let _ = if rng.chance(60) { session.txn.begin_by_lease(set) } else { session.txn.begin_optimistically(set) };
     }
@@ -222,9 +231,8 @@ impl Session {
         Ok(())
     }
 
-    async fn take_cut(&mut self) -> Result<(), TxnError> {
-        let sets: Vec<SetId> = self.world.sets.iter().map(|set| set.set).collect();
-        self.cut = self.txn.take_cut(&sets).await?;
+    async fn take_cut(&mut self, sets: &[SetId], is_partial: bool) -> Result<(), TxnError> {
+        self.cut = if is_partial { self.txn.take_partial_cut(sets).await? } else { self.txn.take_cut(sets).await? };
         Ok(())
     }
 

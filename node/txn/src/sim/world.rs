@@ -74,6 +74,8 @@ pub(crate) enum Feature {
     Transfers,
     /// Transactions that queue commit again after a leader change.
     NewIds,
+    /// Some of the cuts are partial. Odd seeds have it.
+    PartialCuts,
 }
 
 impl Feature {
@@ -235,7 +237,10 @@ impl World {
         let rng = Arc::new(Rng::new(seed));
         // Parents replace all other clients.
         let chance = |feature| if feature == Feature::Parents { 15 } else { 40 };
-        let drawn = |rng: &Rng| Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).collect();
+        let partial_cuts = (seed % 2 == 1).then_some(Feature::PartialCuts);
+        let drawn = |rng: &Rng| {
+            Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).chain(partial_cuts).collect()
+        };
         let on: BTreeSet<Feature> = features.map_or_else(|| drawn(&rng), |f| f.iter().copied().collect());
         let has = |feature| on.contains(&feature);
         let time = SimTime::now();

@@ -5,12 +5,15 @@
 //!
 //! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
 
 use super::fetch::FetchState;
 use super::{Part, SetReads, Transaction, View};
 use crate::clock::Timestamp;
+use crate::coordinator::cut::Cut;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::protocol::{LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, SetId, is_system_key};
 
@@ -223,15 +226,34 @@ impl Transaction {
     /// however much is written meanwhile (rule 17). For transactions that only read; to be called before anything is read. `false` if
     /// no cut can be had now, for instance because a set has no leader: then the transaction reads as any other does.
     pub async fn take_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.cut_through(sets, false).await
+    }
+
+    /// [`Transaction::take_cut`] through only the sets that will be read, which needs feature level 4. A read in another
+    /// set is still correct, but makes the transaction validate all its reads.
+    pub async fn take_partial_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.cut_through(sets, true).await
+    }
+
+    /// Whether a cut could become its snapshot.
+    pub fn may_take_cut(&self) -> bool {
+        self.snapshot.is_none() && !self.writing() && !self.options.shared_locks
+    }
+
+    async fn cut_through(&mut self, sets: &[SetId], is_partial: bool) -> Result<bool, TxnError> {
         self.usable()?;
-        if self.snapshot.is_some() || self.writing() || self.options.shared_locks {
+        if !self.may_take_cut() {
             return Ok(false);
         }
-        let Some(cut) = Box::pin(self.shared.cut(sets)).await? else { return Ok(false) };
-        self.round_trips += if sets.len() > 1 { 3 } else { 2 };
+        let Some(cut) = Box::pin(self.shared.cut(sets, is_partial)).await? else { return Ok(false) };
+        self.begin_at_cut(cut);
+        Ok(true)
+    }
+
+    pub(super) fn begin_at_cut(&mut self, cut: Arc<Cut>) {
+        self.round_trips += if cut.indexes.len() > 1 { 3 } else { 2 };
         self.set_snapshot(cut.snapshot);
         self.cut = Some(cut);
-        Ok(true)
     }
 
     pub(super) async fn read(&mut self, at: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {

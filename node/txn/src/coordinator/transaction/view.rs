@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use super::{Options, Page, ReadCounters, ScanRange, Transaction};
 use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
-use crate::protocol::{LockedRow, Operation, SetId};
+use crate::protocol::{LockedRow, LogIndex, Operation, SetId};
 
 /// One moment of the database, which lies between its first read and the end of [`View::validate`].
 #[derive(Debug)]
@@ -20,6 +20,11 @@ impl View {
     /// As [`Transaction::take_cut`].
     pub async fn take_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
         self.0.take_cut(sets).await
+    }
+
+    /// As [`Transaction::take_partial_cut`].
+    pub async fn take_partial_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.0.take_partial_cut(sets).await
     }
 
     /// As [`Transaction::validate`]: to be called before what was read is given out.
@@ -48,13 +53,14 @@ impl View {
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.breaks.newer
     }
 
-    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut or has read there, the set knows nothing of its
+    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut through the set or has read there, the set knows nothing of its
     /// snapshot, and may have committed below that since. Then the rows belong to its moment only if all that it has read still holds.
     pub(super) async fn admit(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.spans.is_empty());
         // Without an index, commits below the snapshot may have been in flight there (rule 5).
-        let knows = reader.cut.is_some() || read().any(|part| part.link.set == set && part.index.is_some());
+        let knows = reader.cut.as_ref().is_some_and(|cut| cut.indexes.contains_key(&set))
+            || read().any(|part| part.link.set == set && part.index.is_some());
         let Some(snapshot) = reader.snapshot.filter(|_| !knows && !reader.shared.config.breaks.view) else {
             return Ok(());
         };
@@ -81,6 +87,25 @@ impl Transaction {
     pub fn global_snapshot(&self, view: Option<&View>) -> Option<Timestamp> {
         let reader = view.map_or(self, |view| &view.0);
         reader.snapshot.filter(|_| reader.cut.is_some())
+    }
+
+    /// Gives a view, or else the transaction, the cut of another view, unless it has begun to read.
+    pub fn share_cut(&mut self, view: Option<&mut View>, View(from): &View) {
+        let reader = view.map_or(self, |view| &mut view.0);
+        if let Some(cut) = from.cut.clone().filter(|_| reader.may_take_cut()) {
+            reader.begin_at_cut(cut);
+        }
+    }
+
+    /// `set`, unless a view, or else the transaction, has a cut that leaves it out. Then a set of that cut.
+    pub fn within_cut(&self, view: Option<&View>, set: SetId) -> SetId {
+        let cut = view.map_or(self, |view| &view.0).cut.as_ref().filter(|cut| !cut.indexes.contains_key(&set));
+        cut.and_then(|cut| cut.indexes.keys().next().copied()).unwrap_or(set)
+    }
+
+    /// The log index of the last change to a set's system rows, as of the last lock response from there.
+    pub fn system_index(&self, set: SetId) -> Option<LogIndex> {
+        Some(self.parts.iter().find(|part| part.link.set == set)?.system_index?.1)
     }
 
     /// A view for system rows only, which checks no leadership until it is validated. With `locked_in`, it reads that
