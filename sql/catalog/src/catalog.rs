@@ -52,7 +52,8 @@ pub use description::{Description, NameRow, TableStatistics};
 pub use edit::{ExpressionKind, admit_key};
 pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL};
 pub use index::{
-    ExclusionOperator, Index, IndexKey, OperatorClass, Role, Statistics, TermKind, entry_value, split_entry_value,
+    ExclusionOperator, Index, IndexKey, IndexPlacement, OperatorClass, Role, Statistics, TermKind, entry_value,
+    split_entry_value,
 };
 pub use inheritance::Inheritance;
 pub use keys::show_values;
@@ -358,6 +359,11 @@ impl Table {
         let sound = in_bounds
             && indexed.chain(linked.flatten().copied()).all(|id| self.columns.iter().any(|column| column.id == id))
             && self.hash_columns().iter().all(|position| key.contains(position))
+            && self.indexes.iter().all(|index| match index.placement {
+                Some(IndexPlacement::Hash(parts)) => (1..=index.keys.len()).contains(&parts),
+                Some(IndexPlacement::Home(slot)) => slot < SLOTS,
+                None => true,
+            })
             && self.home.is_none_or(|slot| slot < SLOTS && self.distribution != Distribution::Duplicate)
             && key.iter().all(|position| self.columns[*position].not_null)
             && self.columns.iter().all(|column| self.layout.get(column.id) == Some(&column.ty))

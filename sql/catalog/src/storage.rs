@@ -34,7 +34,7 @@ pub use pages::Pages;
 pub use past::{Durability, Epoch, Moment, Past};
 pub use ranges::{RangeRows, RangeScan, ReadCounters};
 
-use crate::catalog::{Catalog, Distribution, Index, Roles, RolesChange, Sequence, Table};
+use crate::catalog::{Catalog, Distribution, Index, IndexPlacement, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
 use crate::key;
 use crate::parse::TableLock;
@@ -68,7 +68,10 @@ impl Placement {
     pub fn of_entries(table: &Table, index: &Index, values: &[Value]) -> Result<Placement, Error> {
         let hashed: Option<Vec<&Value>> = match &table.distribution {
             _ if table.home.is_some() => None,
-            _ if index.is_global(table) => index.is_whole(values).then(|| values.iter().collect()),
+            _ if index.is_global(table) => match index.placement {
+                Some(IndexPlacement::Home(slot)) => return Ok(Placement::Slot(slot)),
+                _ => index.hashed(values).map(Vec::from_iter),
+            },
             Distribution::Hash(hash) => {
                 hash.iter().map(|column| values.get(index.part_of(table.columns[*column].id)?)).collect()
             }
@@ -356,6 +359,9 @@ pub trait Transaction: Send {
     fn only_reads(&mut self, extent: ReadExtent) {
         let _ = extent;
     }
+    /// Declares that the running statement reads no table besides those of [`Self::uses_table`]. Then a snapshot for
+    /// it need not involve all replica sets.
+    fn only_planned_tables(&mut self) {}
     /// Declares that the running statement locks rows only to change them. If it is repeated unseen when it loses, it may be tried without waiting for those locks.
     fn only_changes(&mut self) {}
     /// Whether the running statement is retried unseen instead of waiting for locks, so that their order does not

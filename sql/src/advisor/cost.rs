@@ -124,6 +124,7 @@ fn global_indexes(table: &Table, layout: &Layout) -> usize {
     let has_part = |index: &Index, part: usize| index.part_of(table.columns[table.key_columns()[part]].id).is_some();
     let is_global = |index: &&Index| match layout {
         Layout::Home(_) | Layout::Duplicate => false,
+        _ if index.placement.is_some() => true,
         Layout::Hash(parts) if parts.iter().all(|part| has_part(index, *part)) => index.global,
         Layout::Hash(_) | Layout::RowId => index.global || index.unique,
     };

@@ -20,7 +20,9 @@ use crate::virtual_tables::resolve;
 /// Whether a change only affects speed, so that it can wait for a pause in the writes.
 fn is_background_work(change: &Change) -> bool {
     match change {
-        Change::AlterTable { operations, .. } => matches!(operations[..], [AlterOperation::Distribute(_)]),
+        Change::AlterTable { operations, .. } => {
+            matches!(operations[..], [AlterOperation::Distribute(_) | AlterOperation::DistributeIndex(_)])
+        }
         other => matches!(other, Change::CreateIndex { .. }),
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! An outdated index is rebuilt the same way. A replacement with today's semantics is built beside it, so that it keeps
 //! enforcing uniqueness meanwhile and stays as it was if the build fails. At the end it takes over the new entries.
+//! A change of an index's placement uses such a replacement too.
 
 mod bulk;
 mod external_sort;
@@ -63,6 +64,15 @@ fn begin(database: &dyn Database) -> Result<Box<dyn Transaction>, Error> {
     database.begin(&TransactionOptions { age_of: Some(u64::MAX), ..Default::default() })
 }
 
+/// An index to build beside the one with the id of `new`, which takes over its entries and their placement at the end.
+pub(super) fn replacement(new: Index, id: u32, semantics: Semantics, table: &Table, catalog: &Catalog) -> Index {
+    let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
+    let name = names.find(|name| catalog.relation(table.schema.id, name).is_none()).unwrap_or_default();
+    let mut new = Index { id, name, building: true, statistics: None, replaces: Some(new.id), ..new };
+    new.renew_storage(id, semantics);
+    new
+}
+
 impl Build {
     /// All that are under way.
     pub(crate) async fn all(database: &dyn Database) -> Result<Vec<Build>, Error> {
@@ -88,10 +98,7 @@ impl Build {
             return Ok(None);
         }
         let id = transaction.new_storage_id().await?;
-        let mut names = (id..).map(|number| format!("quorate_rebuild_{number}"));
-        let name = names.find(|name| catalog.relation(table.schema.id, name).is_none()).unwrap_or_default();
-        let mut new = Index { id, name, building: true, statistics: None, replaces: Some(index), ..old.into_owned() };
-        new.renew_storage(id, semantics);
+        let new = replacement(old.into_owned(), id, semantics, table, &catalog);
         let mut table = Table { version: table.version + 1, ..table.clone() };
         table.indexes.push(new);
         let build = Build { table: table.id, index: id, process_id: 0, rows_done: 0, from: None };
@@ -211,6 +218,7 @@ impl Build {
                 let new = table.indexes.remove(at);
                 if let Some(old) = table.indexes.iter_mut().find(|index| Some(index.id) == new.replaces) {
                     old.renew_storage(new.storage_id, new.semantics);
+                    (old.global, old.placement) = (new.global, new.placement);
                 }
             }
             return Ok(catalog.with(Description::Table(table)));

@@ -4,7 +4,7 @@
 //! statement and calls no routine: a value that cannot be had counts as unknown.
 
 use super::{Frame, StatementContext};
-use crate::catalog::Table;
+use crate::catalog::{IndexPlacement, Table};
 use crate::key;
 use crate::logical::conditions::KeyValues;
 use crate::logical::expression::{Expr, Scope};
@@ -48,7 +48,12 @@ fn index_read(table: &Table, path: &IndexPath, scope: &Scope<'_>) -> (AccessKind
     let is_whole = path.equal.len() == index.keys.len() && path.equal.iter().all(Option::is_some);
     let parts = index.keys.iter().zip(&path.equal);
     let bound = parts.filter_map(|(part, values)| Some((table.position(part.column()?), values.as_ref()?)));
-    let kind = if is_whole && (index.unique || index.global) { AccessKind::EntryLookup } else { AccessKind::Read };
+    let is_lookup = match index.placement {
+        Some(IndexPlacement::Hash(parts)) => path.equal.iter().take_while(|it| it.is_some()).count() >= parts,
+        Some(IndexPlacement::Home(_)) => true,
+        None => is_whole && (index.unique || index.global),
+    };
+    let kind = if is_lookup { AccessKind::EntryLookup } else { AccessKind::Read };
     (kind, bound.map(|(position, values)| (position, slots_of(values, scope))).collect())
 }
 

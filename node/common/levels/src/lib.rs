@@ -93,6 +93,10 @@ features! {
     OrderedSequences = 4,
     /// Tables that lie whole in one slot, the database option that selects them, and changes of a distribution.
     HomePlacement = 4,
+    /// Read snapshots that freeze only some replica sets.
+    PartialSnapshots = 4,
+    /// `ALTER INDEX … DISTRIBUTE BY`.
+    IndexPlacement = 4,
     /// A leader passes its locks to the successor of a leadership transfer.
     LockTransfer = 4,
     /// Gateways report the requests and two-phase commits of each statement.

@@ -69,6 +69,18 @@ pub struct Index {
     /// For a key WITHOUT OVERLAPS, which is enforced as [`Role::Exclusion`]: the role that it was declared with.
     #[serde(skip)]
     pub temporal_role: Option<Role>,
+    /// Overrides `global`, and like it changes only together with `storage_id`.
+    #[serde(skip)]
+    pub placement: Option<IndexPlacement>,
+}
+
+/// Where the entries of an index lie while its table is hashed. Stored in the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexPlacement {
+    /// By a hash of this many leading parts, at least one.
+    Hash(usize),
+    /// All in this slot.
+    Home(u16),
 }
 
 /// The operator of one key of an exclusion constraint. Stored in the catalog.
@@ -197,9 +209,21 @@ impl Index {
         match &table.distribution {
             _ if table.home.is_some() => false,
             Distribution::Duplicate => false,
+            _ if self.placement.is_some() => true,
             Distribution::Hash(hash) if has_all(hash) => self.global,
             Distribution::Hash(_) | Distribution::RowId => self.global || self.unique,
         }
+    }
+
+    /// The values that decide the slot of an entry of a global index, if `values` has them all.
+    pub fn hashed<'v>(&self, values: &'v [Value]) -> Option<&'v [Value]> {
+        let parts = if let Some(IndexPlacement::Hash(parts)) = self.placement { parts } else { self.keys.len() };
+        values.get(..parts).filter(|hashed| self.nulls_not_distinct || !hashed.iter().any(Value::is_null))
+    }
+
+    /// Whether ALTER INDEX can give it a placement.
+    pub fn is_placeable(&self) -> bool {
+        matches!(self.role, Role::Plain | Role::Unique) && !self.is_inverted() && !self.stores_nothing()
     }
 
     /// Whether it stands for the keys of the rows themselves ([`Table::row_index`]).
@@ -348,6 +372,7 @@ impl Table {
             method: IndexMethod::default(),
             exclusion: Vec::new(),
             temporal_role: None,
+            placement: None,
         })
     }
 

@@ -80,7 +80,9 @@ impl Table {
 
     /// Whether a binary that knows neither homes nor changes of placement would look for rows in the wrong slots.
     pub(super) fn needs_home_placement(&self) -> bool {
-        self.home.is_some() || self.successor.as_ref().is_some_and(|successor| successor.placement.is_some())
+        self.home.is_some()
+            || self.indexes.iter().any(|index| index.placement.is_some())
+            || self.successor.as_ref().is_some_and(|successor| successor.placement.is_some())
     }
 
     /// All indexes that have entries, those of its successor included.

@@ -61,6 +61,10 @@ impl Reader<'_> {
                 operations.extend(self.list(Self::alter_operation)?);
                 Ok(Change::AlterTable { name, if_exists, operations })
             }
+            RelationKind::Index if self.sees("DISTRIBUTE") => {
+                let by = if self.words(&["DISTRIBUTE", "BY", "DEFAULT"]) { None } else { self.distribution()? };
+                Ok(Change::AlterTable { name, if_exists, operations: vec![AlterOperation::DistributeIndex(by)] })
+            }
             RelationKind::Index => self.refuse_action("ALTER INDEX"),
             RelationKind::Sequence if self.at_end() || self.sees("SET") => self.refuse_action("ALTER SEQUENCE"),
             RelationKind::Sequence => Ok(Change::AlterSequence { name, if_exists, options: self.sequence_options()? }),

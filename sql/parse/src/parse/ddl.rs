@@ -447,6 +447,8 @@ pub enum AlterOperation {
     NoInherit(TableName),
     /// A new distribution; `None` for DISTRIBUTE BY DEFAULT. A hash without columns is that of the rows' key.
     Distribute(Option<DistributeBy>),
+    /// The only operation of `ALTER INDEX … DISTRIBUTE BY`; `None` for DEFAULT.
+    DistributeIndex(Option<DistributeBy>),
     /// SET UNLOGGED or SET LOGGED.
     SetUnlogged(bool),
     /// `SET (…)` of storage parameters, or `RESET (…)` for the ones without a value.

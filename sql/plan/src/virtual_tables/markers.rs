@@ -1,16 +1,17 @@
-//! Markers that carry a table's distribution, or an index's GLOBAL, through `pg_dump`.
+//! Markers that carry the distribution of a table or an index through `pg_dump`.
 //!
 //! PostgreSQL accepts no unknown clause or storage parameter, but it accepts any comment. `pg_description` therefore
 //! shows a marker as the last line of the comment, and COMMENT applies it and stores only the rest. A marker is matched
 //! against the table's columns, and never parsed as SQL.
 
 use crate::catalog::definition::column_list;
-use crate::catalog::{Distribution, HOME_SLOT, Part, Role, SLOTS, Table};
+use crate::catalog::{Distribution, HOME_SLOT, IndexPlacement, Part, Role, SLOTS, Table};
 use crate::keywords::quote_ident;
 
 const START: &str = "[quorate: ";
 const HASH: &str = "DISTRIBUTE BY HASH (";
 const HOME: &str = "DISTRIBUTE BY HOME (";
+const LEADING: &str = "HASH OF LEADING COLUMNS (";
 
 /// A property that PostgreSQL's syntax cannot express.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub enum Marker {
     Home(u16),
     /// A GLOBAL index.
     Global,
+    /// ALTER INDEX … DISTRIBUTE BY HASH, with the number of leading columns.
+    Leading(usize),
     /// The default. It follows a user's comment whose last line would otherwise be read as a marker.
     Default,
 }
@@ -43,10 +46,11 @@ impl Marker {
             {
                 Some(Marker::Hash(columns.clone()))
             }
-            (Part::Index(id), _) => table
-                .index(id)
-                .filter(|index| index.global && matches!(index.role, Role::Plain | Role::Unique))
-                .map(|_| Marker::Global),
+            (Part::Index(id), _) => table.index(id).and_then(|index| match index.placement {
+                Some(IndexPlacement::Hash(parts)) => Some(Marker::Leading(parts)),
+                Some(IndexPlacement::Home(slot)) => Some(Marker::Home(slot)),
+                None => (index.global && matches!(index.role, Role::Plain | Role::Unique)).then_some(Marker::Global),
+            }),
             _ => None,
         }
     }
@@ -67,6 +71,7 @@ impl Marker {
             Marker::Duplicate => "DUPLICATE".to_owned(),
             Marker::Home(slot) => format!("{HOME}{slot})"),
             Marker::Global => "GLOBAL".to_owned(),
+            Marker::Leading(parts) => format!("{LEADING}{parts})"),
             Marker::Default => "DEFAULT".to_owned(),
             Marker::Hash(columns) => {
                 let ids = Vec::from_iter(columns.iter().map(|position| table.columns[*position].id));
@@ -91,7 +96,7 @@ fn columns(table: &Table, mut list: &str) -> Option<Vec<usize>> {
     Some(found).filter(|found| !found.is_empty())
 }
 
-/// The slot in `7)`, if it is written as a dump writes it.
+/// The number in `7)`, if it is below the number of slots and it is written as a dump writes it.
 fn slot(text: &str) -> Option<u16> {
     let digits = text.strip_suffix(')')?;
     digits.parse().ok().filter(|slot: &u16| *slot < SLOTS && slot.to_string() == digits)
@@ -115,6 +120,7 @@ pub fn split_marker<'a>(table: &Table, comment: &'a str) -> Option<(Option<&'a s
     let marker = match words {
         "DUPLICATE" => Marker::Duplicate,
         "GLOBAL" => Marker::Global,
+        _ if words.starts_with(LEADING) => Marker::Leading(slot(&words[LEADING.len()..])?.into()),
         "DEFAULT" if text.is_some() => Marker::Default,
         _ => match words.strip_prefix(HOME) {
             Some(rest) => Marker::Home(slot(rest)?),

@@ -2,7 +2,7 @@
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Address, Comments, Distribution, Object, Part, Role, Table, TypeKind, admit_key};
+use crate::catalog::{Address, Comments, Distribution, IndexPlacement, Object, Part, Role, Table, TypeKind, admit_key};
 use crate::error::Error;
 use crate::parse::ddl::{CommentTarget, TypeName};
 use crate::virtual_tables::{Marker, awaits_key, split_marker};
@@ -92,7 +92,31 @@ impl Editor<'_> {
             }
             (Marker::Global, Part::Index(id), CommentTarget::Relation(_, name)) if may_be_global(id) => {
                 self.edit(object, |table| {
-                    table.indexes.iter_mut().filter(|index| index.id == id).for_each(|index| index.global = true)
+                    table
+                        .indexes
+                        .iter_mut()
+                        .filter(|index| index.id == id)
+                        .for_each(|index| (index.global, index.placement) = (true, None))
+                })?;
+                self.reindex(name).await?;
+            }
+            (Marker::Home(_) | Marker::Leading(_), Part::Index(id), CommentTarget::Relation(_, name)) => {
+                let index = table.index(id).filter(|index| index.is_placeable() && !index.building);
+                let placement = match (marker, index) {
+                    _ if !self.allows(Feature::IndexPlacement) || table.is_temporary() || table.is_partitioned() => {
+                        None
+                    }
+                    (Marker::Home(slot), Some(_)) => Some(IndexPlacement::Home(slot)),
+                    (Marker::Leading(parts), Some(index)) => {
+                        (1..=index.keys.len()).contains(&parts).then_some(IndexPlacement::Hash(parts))
+                    }
+                    _ => None,
+                };
+                if placement.is_none() {
+                    return Ok(text);
+                }
+                self.edit(object, |table| {
+                    table.indexes.iter_mut().filter(|index| index.id == id).for_each(|it| it.placement = placement)
                 })?;
                 self.reindex(name).await?;
             }

@@ -113,6 +113,7 @@ impl Editor<'_> {
             method: definition.method.clone(),
             exclusion: Vec::new(),
             temporal_role: None,
+            placement: None,
         };
         index.renew_storage(id, self.semantics);
         let columns: Vec<String> = index.attributes(table).into_iter().map(|(name, _)| name).collect();

@@ -43,7 +43,8 @@ fn excludes_readers(ddl: &Ddl, alone: bool) -> bool {
         AlterOperation::Partition(_)
         | AlterOperation::ValidateConstraint(_)
         | AlterOperation::SetTriggerState(..)
-        | AlterOperation::Distribute(_) => false,
+        | AlterOperation::Distribute(_)
+        | AlterOperation::DistributeIndex(_) => false,
         _ => true,
     };
     match &ddl.change {

@@ -1,4 +1,4 @@
-//! Chooses where the rows of a table lie, and changes that.
+//! Chooses where the rows of a table and the entries of an index lie, and changes that.
 //!
 //! A storage id never changes its placement. Rows move by being written again under new storage ids, so backups, reads
 //! of the past and the slot mover need not know of a change.
@@ -6,15 +6,24 @@
 use quorate_levels::Feature;
 
 use super::Editor;
-use crate::catalog::{Distribution, HOME_SLOT, SLOTS, Sequence, Successor, Table};
+use super::names::of_kind;
+use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Sequence, Successor, Table};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::DistributeBy;
+use crate::exec::index_build::replacement;
+use crate::parse::TableName;
+use crate::parse::ddl::{DistributeBy, RelationKind};
 use crate::storage::Placement;
 use crate::storage::system_rows::SystemRow;
 
 /// The distribution of a table without a DISTRIBUTE clause.
 fn by_key(table: &Table) -> Distribution {
     if table.primary_key.is_some() { Distribution::Hash(table.declared_key()) } else { Distribution::RowId }
+}
+
+fn home_slot(slot: u32) -> Result<u16, Error> {
+    u16::try_from(slot).ok().filter(|slot| *slot < SLOTS).ok_or_else(|| {
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("the slot of a home must be below {SLOTS}"))
+    })
 }
 
 impl Editor<'_> {
@@ -44,10 +53,7 @@ impl Editor<'_> {
     /// The home that DISTRIBUTE BY HOME gives a table.
     pub(super) fn chosen_home(&self, table: &Table, slot: u32) -> Result<Option<u16>, Error> {
         self.require_level(Feature::HomePlacement.level(), "DISTRIBUTE BY HOME")?;
-        let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOTS).ok_or_else(|| {
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("the slot of a home must be below {SLOTS}"))
-        })?;
-        Ok((!table.is_temporary()).then_some(slot))
+        Ok(Some(home_slot(slot)?).filter(|_| !table.is_temporary()))
     }
 
     /// Gives a table the distribution that a user has chosen.
@@ -79,10 +85,18 @@ impl Editor<'_> {
             Some(DistributeBy::Duplicate) => self.pin(&mut new, Distribution::Duplicate),
             Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin(&mut new, by_key(&old)),
             Some(DistributeBy::Hash(names)) => self.pin(&mut new, Distribution::Hash(old.distribution_columns(names)?)),
-            Some(DistributeBy::Reference(_)) => {
-                let hint =
-                    "Use DISTRIBUTE BY HASH with the columns of the foreign key, if the key of the rows has them.";
-                return Err(Error::unsupported("ALTER TABLE with DISTRIBUTE BY REFERENCE", hint));
+            Some(DistributeBy::Reference(_)) if old.is_partitioned() || old.parent.is_some() => {
+                let hint = "Use DISTRIBUTE BY HASH with the columns of the foreign key.";
+                return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a partitioned table or a partition", hint));
+            }
+            Some(DistributeBy::Reference(key)) => {
+                let (columns, home) = self.follow_parent(&mut new, key.as_deref()).await?;
+                self.pin(&mut new, Distribution::Hash(columns));
+                new.home = home;
+                // A shadow row must have the key of its row.
+                if new.key_columns() != old.key_columns() {
+                    return self.rewrite(new, &[]).await;
+                }
             }
         }
         if self.is_automatic() {
@@ -105,5 +119,58 @@ impl Editor<'_> {
         let (storage_id, successor) = (new.storage_id, Successor::moving_to(new, self.semantics, self.is_automatic()));
         self.edit(id, |table| table.successor = Some(successor))?;
         self.begin_build(id, storage_id).await
+    }
+
+    fn index_placement(table: &Table, index: &Index, by: &DistributeBy) -> Result<IndexPlacement, Error> {
+        match by {
+            DistributeBy::Home(slot) => home_slot(*slot).map(IndexPlacement::Home),
+            DistributeBy::Hash(names) => {
+                let parts = Vec::from_iter(index.attributes(table).into_iter().map(|it| it.0).take(index.keys.len()));
+                if parts.iter().take(names.len()).eq(names.iter().map(|(name, _)| name)) {
+                    return Ok(IndexPlacement::Hash(names.len()));
+                }
+                let message = format!("index \"{}\" can be hashed only by its leading columns", index.name);
+                Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
+                    .with_detail(format!("Its key columns are ({}).", parts.join(", "))))
+            }
+            DistributeBy::Reference(_) | DistributeBy::Duplicate => Err(Error::unsupported(
+                "this distribution of an index",
+                "Use DISTRIBUTE BY HASH (columns), HOME (slot) or DEFAULT.",
+            )),
+        }
+    }
+
+    /// ALTER INDEX … DISTRIBUTE BY. Online, a replacement is built beside the index, which then takes over its entries.
+    pub(super) async fn distribute_index(&mut self, name: &TableName, by: Option<&DistributeBy>) -> Result<(), Error> {
+        self.require_level(Feature::IndexPlacement.level(), "changing the distribution of an index")?;
+        let (oid, catalog) = (of_kind(RelationKind::Index, name, self.find(name)?)?, self.catalog());
+        let (table, old) = catalog.index(oid).ok_or_else(|| Error::internal("an index was found without its table"))?;
+        if table.is_partitioned() {
+            let hint = "Change the index of each partition.";
+            return Err(Error::unsupported("DISTRIBUTE BY for a partitioned index", hint));
+        }
+        if !old.is_placeable() {
+            let hint = "Only B-tree indexes other than those of primary keys and exclusion constraints can be placed.";
+            return Err(Error::unsupported(format!("DISTRIBUTE BY for index \"{}\"", old.name), hint));
+        }
+        if old.building || table.indexes.iter().any(|other| other.replaces == Some(oid)) {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, format!("index \"{}\" is being built", old.name))
+                .with_hint("Retry when the build no longer appears in pg_stat_progress_create_index."));
+        }
+        let placement = by.map(|by| Self::index_placement(table, &old, by)).transpose()?;
+        // Temporary tables are in no replica set.
+        let new = Index { placement: placement.filter(|_| !table.is_temporary()), global: false, ..Index::clone(&old) };
+        let entries_stay = (new.placement, new.is_global(table)) == (old.placement, old.is_global(table))
+            || Placement::of_all(table) != Placement::AllSlots;
+        if entries_stay || new.is_checked_by_scan() || !self.goes_online(table).await? {
+            self.edit(table.id, |table| {
+                table.indexes.iter_mut().filter(|it| it.id == oid).for_each(|it| *it = new.clone())
+            })?;
+            return if entries_stay { Ok(()) } else { self.reindex(name).await };
+        }
+        let id = self.transaction.new_storage_id().await?;
+        let replacement = replacement(new, id, self.semantics, table, &catalog);
+        self.edit(table.id, |table| table.indexes.push(replacement))?;
+        self.begin_build(table.id, id).await
     }
 }

@@ -155,7 +155,7 @@ impl Editor<'_> {
 
     /// DISTRIBUTE BY REFERENCE: the columns whose hash is the parent's. They become part of the rows' key; a primary key that lacks them is a global
     /// index from then on. Also returns the parent's home.
-    async fn follow_parent(
+    pub(super) async fn follow_parent(
         &mut self,
         table: &mut Table,
         name: Option<&str>,
@@ -223,6 +223,7 @@ impl Editor<'_> {
         let (only, operations) = match operations {
             [AlterOperation::Partition(PartitionAction::Only), rest @ ..] => (true, rest),
             [AlterOperation::Partition(action)] => return Box::pin(self.partition_action(name, action)).await,
+            [AlterOperation::DistributeIndex(by)] => return Box::pin(self.distribute_index(name, by.as_ref())).await,
             _ => (false, operations),
         };
         // Indexes and sequences take storage options too.
@@ -358,7 +359,9 @@ impl Editor<'_> {
                     self.ignore("CLUSTER ON");
                 }
                 AlterOperation::Ignored { column: Some(name) } => drop(self.table(id).find_column(name)?),
-                AlterOperation::Ignored { column: None } | AlterOperation::Partition(_) => {}
+                AlterOperation::Ignored { column: None }
+                | AlterOperation::Partition(_)
+                | AlterOperation::DistributeIndex(_) => {}
             }
         }
         if !types.is_empty() {

@@ -398,6 +398,7 @@ fn index_message(index: &Index) -> messages::Index {
         method: (index.method != Default::default()).then(|| pack(&index.method)),
         exclusion: (!index.exclusion.is_empty()).then(|| pack(&index.exclusion)),
         temporal_role: index.temporal_role.as_ref().map(pack),
+        placement: index.placement.as_ref().map(pack),
         keys: index.keys.iter().map(key_message).collect(),
     }
 }
@@ -420,6 +421,7 @@ fn read_index(stored: messages::Index) -> Result<Index, Error> {
         method: stored.method.as_deref().map(unpack).transpose()?.unwrap_or_default(),
         exclusion: stored.exclusion.as_deref().map(unpack).transpose()?.unwrap_or_default(),
         temporal_role: stored.temporal_role.as_deref().map(unpack).transpose()?,
+        placement: stored.placement.as_deref().map(unpack).transpose()?,
         keys: read_all(stored.keys, read_key)?,
         statistics: None,
     })

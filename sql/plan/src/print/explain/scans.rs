@@ -2,7 +2,7 @@
 
 use super::describe::{Described, Describer, Field, name_at};
 use super::node::PlanNode;
-use crate::catalog::Distribution;
+use crate::catalog::{Distribution, IndexPlacement};
 use crate::key::{SLOTS, slot};
 use crate::logical::conditions::KeyValues;
 use crate::logical::expression::Expr;
@@ -258,6 +258,7 @@ fn index_placement(access: &Access, path: &IndexPath) -> String {
     let values: Vec<Value> = path.equal.iter().map(|values| values.as_ref().map(|_| 0).into()).collect();
     let place = match Placement::of_entries(table, index, &values) {
         _ if table.home.is_some() => "home",
+        Ok(Placement::Slot(_)) if matches!(index.placement, Some(IndexPlacement::Home(_))) => "one slot",
         Ok(Placement::Slot(_)) => "one slot for each key",
         Ok(Placement::Duplicate) => "any replica set",
         _ => "all replica sets",

@@ -250,6 +250,9 @@ pub(super) struct Index {
     /// Present for a key WITHOUT OVERLAPS.
     #[prost(bytes = "vec", optional, tag = "41")]
     pub temporal_role: Option<Vec<u8>>,
+    /// Present after `ALTER INDEX … DISTRIBUTE BY`.
+    #[prost(bytes = "vec", optional, tag = "70")]
+    pub placement: Option<Vec<u8>>,
 }
 
 /// A key part: the expression if there is one, else the column.

@@ -50,6 +50,7 @@ fn index(rng: &mut StdRng) -> Index {
     };
     Index {
         temporal_role: None,
+        placement: None,
         id: rng.random(),
         storage_id: rng.random(),
         name: text(rng),
