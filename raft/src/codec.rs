@@ -331,22 +331,23 @@ pub(crate) struct VoteAsk {
     pub transfer: bool,
 }
 
-impl From<&VoteRequest<Types>> for VoteAsk {
-    fn from(request: &VoteRequest<Types>) -> Self {
-        Self {
-            vote: (&request.vote).into(),
-            last: request.last_log_id.as_ref().map(Into::into),
-            transfer: request.leadership_transfer_from.is_some(),
-        }
-    }
-}
-
 impl VoteAsk {
-    /// The wire format does not name the leader that has handed over, so that is taken to be the one voted for here.
-    pub(crate) fn into_request(self, own_vote: Option<VoteForm>) -> VoteRequest<Types> {
-        let mut request = VoteRequest::new(self.vote.into(), self.last.map(Into::into));
-        request.leadership_transfer_from = own_vote.filter(|_| self.transfer).map(Into::into);
-        request
+    /// The vote of the leader that has handed over follows the form, where older binaries ignore it.
+    pub(crate) fn encode(request: &VoteRequest<Types>) -> Bytes {
+        let from = request.leadership_transfer_from.as_ref().map(VoteForm::from);
+        let last = request.last_log_id.as_ref().map(Into::into);
+        let ask = VoteAsk { vote: (&request.vote).into(), last, transfer: from.is_some() };
+        from.map_or_else(|| to_bytes(&ask), |from| to_bytes(&(&ask, from)))
+    }
+
+    /// An older binary does not name the leader that has handed over, so that is taken to be the one voted for here.
+    pub(crate) fn decode(bytes: &[u8], own_vote: Option<VoteForm>) -> Result<VoteRequest<Types>, io::Error> {
+        let (ask, rest): (VoteAsk, _) =
+            postcard::take_from_bytes(bytes).map_err(|e| invalid(format!("decode vote request: {e}")))?;
+        let from = if rest.is_empty() { own_vote } else { Some(from_bytes(rest, "vote request")?) };
+        let mut request = VoteRequest::new(ask.vote.into(), ask.last.map(Into::into));
+        request.leadership_transfer_from = from.filter(|_| ask.transfer).map(Into::into);
+        Ok(request)
     }
 }
 

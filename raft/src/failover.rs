@@ -1,4 +1,4 @@
-//! How each change of a group's leader went, as one member saw it. For people: nothing is decided by it.
+//! How each change of a group's leader went, as one member saw it. For people, and for the timing of elections.
 //!
 //! Every member tells what it saw, so a majority knows of each. Only the new leader sees all steps. One that has known no leader since its start tells nothing.
 
@@ -53,6 +53,8 @@ struct Seen {
     heard: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
     vacant_since: Option<Instant>,
+    /// When this member first wanted an election since it last heard the leader.
+    election_due: Option<Instant>,
     /// This member was elected then, and does not serve yet.
     taking_over: Option<(Failover, Instant)>,
 }
@@ -66,7 +68,7 @@ impl Witnessed {
     pub(crate) fn hear(&self, term: u64, at: Instant) {
         let mut seen = self.0.lock();
         if seen.leader.is_some_and(|(_, known)| known == term) {
-            seen.heard = Some(at);
+            (seen.heard, seen.election_due) = (Some(at), None);
         }
     }
 
@@ -82,6 +84,12 @@ impl Witnessed {
     pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
         let seen = self.0.lock();
         Some((seen.leader?.0, seen.heard.or(seen.vacant_since)?.elapsed()))
+    }
+
+    /// Notes that this member wants an election, and says since when. `None` if it has never known a leader.
+    pub(crate) fn election_due(&self) -> Option<Instant> {
+        let mut seen = self.0.lock();
+        seen.leader.is_some().then(|| *seen.election_due.get_or_insert_with(Instant::now))
     }
 
     pub(crate) fn is_taking_over(&self) -> bool {

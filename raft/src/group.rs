@@ -97,7 +97,7 @@ pub(crate) struct Inner {
     pub(crate) witnesses: Mutex<Vec<ElementId>>,
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Arc<Outgoing>,
-    pub(crate) witnessed: Witnessed,
+    pub(crate) witnessed: Arc<Witnessed>,
     pub(crate) acknowledged: Acknowledged,
     /// `None` unless the instance has them switched on.
     pub(crate) leases: Option<Arc<Leases>>,
@@ -153,6 +153,7 @@ impl Group {
         let durable = adapter.durable.clone();
         let demands = Arc::<Demands>::default();
         let leases = host.log().has_leases().then(Arc::<Leases>::default);
+        let witnessed = Arc::<Witnessed>::default();
         let network = Network {
             peers: host.peers().clone(),
             group: id,
@@ -162,6 +163,9 @@ impl Group {
             leases: leases.clone(),
             scratch: scratch.join("outgoing"),
             tasks: tasks.clone(),
+            backoff: host.backoff().clone(),
+            witnessed: witnessed.clone(),
+            leader_lease: Duration::from_millis(host.raft_config().election_timeout_max),
         };
         let raft = Raft::new(element, host.raft_config(), network, log.clone(), adapter)
             .await
@@ -178,7 +182,7 @@ impl Group {
             witnesses: Mutex::default(),
             incoming: Incoming::new(scratch.join("incoming")),
             outgoing,
-            witnessed: Witnessed::default(),
+            witnessed,
             acknowledged: Acknowledged::default(),
             leases: leases.clone(),
             demands,
@@ -256,6 +260,21 @@ impl Group {
     /// The instance of the last leader that this element knew, and for how long it has missed that one. `None` while it leads, or has known none.
     pub fn leader_silence(&self) -> Option<(InstanceId, Duration)> {
         self.inner.witnessed.silence()
+    }
+
+    /// Whether this element has lately heard from a leader or, if it leads, from a majority. A leader that it merely
+    /// remembers does not count.
+    pub fn is_in_touch(&self) -> bool {
+        let Inner { raft, element, witnessed, leader, .. } = &*self.inner;
+        // By then an election would have begun.
+        let limit = 2 * Duration::from_millis(raft.config().election_timeout_max);
+        let leader = *leader.borrow();
+        match leader {
+            None => false,
+            Some(leader) if leader != *element => witnessed.silence().is_some_and(|(_, silence)| silence < limit),
+            Some(_) if self.voters().is_quorum_where(|voter| voter == *element) => true,
+            Some(_) => raft.metrics().borrow_watched().last_quorum_acked.is_some_and(|at| at.elapsed() < limit),
+        }
     }
 
     /// Changes of the leader as this element sees them.
@@ -401,7 +420,10 @@ impl Group {
             match readiness(self.inner.host.peers(), instance).await {
                 Some(Readiness::Retiring) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
                 Some(Readiness::Unfit) if self.inner.host.is_fit() => {
-                    return refuse_as(ErrorKind::ResourceBusy, "its disk is full or not responding");
+                    return refuse_as(
+                        ErrorKind::ResourceBusy,
+                        "its disk is full or not responding, or its network is impaired",
+                    );
                 }
                 Some(Readiness::Ready | Readiness::Unfit) => {}
                 None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),

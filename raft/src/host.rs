@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
+use crate::backoff::ElectionBackoff;
 use crate::codec::{self, AppendAnswer, VoteAnswer, VoteAsk};
 use crate::failover::{Failover, Trigger};
 use crate::group::{Group, GroupOptions};
@@ -65,6 +66,7 @@ struct Shared {
     config: Arc<Config>,
     groups: Arc<Groups>,
     retiring: Arc<Retiring>,
+    backoff: Arc<ElectionBackoff>,
     /// One lock for each group that is starting: a start replays its log, and must not hold up the others.
     starting: Mutex<HashMap<GroupId, Weak<tokio::sync::Mutex<()>>>>,
     failovers: broadcast::Sender<Failover>,
@@ -116,8 +118,14 @@ impl RaftHost {
         peers.run(marks::spread(peers.clone(), move || fellows(&running)));
         peers.run(succession::succeed(peers.clone(), groups.clone()));
         peers.run(succession::make_way(peers.clone(), groups.clone()));
+        peers.run(succession::leave_impaired_host(peers.clone(), groups.clone(), retiring.clone()));
+        peers.run(peers.clone().keep_examining());
+        let backoff = Arc::new(ElectionBackoff::new(times.election_max));
+        peers.run(backoff.clone().watch());
         let (starting, failovers) = (Default::default(), broadcast::Sender::new(FAILOVERS_WAITING));
-        Ok(Self { shared: Arc::new(Shared { log, peers, prover, config, groups, retiring, starting, failovers }) })
+        Ok(Self {
+            shared: Arc::new(Shared { log, peers, prover, config, groups, retiring, backoff, starting, failovers }),
+        })
     }
 
     /// Starts an element. Fails if the group runs here already.
@@ -168,12 +176,29 @@ impl RaftHost {
         !self.is_retiring() && !self.shared.retiring.is_unfit.load(Ordering::Relaxed)
     }
 
+    /// Whether leaders keep being replaced for their silence. Transfers that are not needed should wait then.
+    pub fn is_unsteady(&self) -> bool {
+        self.shared.backoff.is_unsteady()
+    }
+
+    /// Whether this instance has lately stalled several times for longer than the election timeout.
+    pub fn is_starved(&self) -> bool {
+        self.shared.backoff.is_starved()
+    }
+
+    pub(crate) fn backoff(&self) -> &Arc<ElectionBackoff> {
+        &self.shared.backoff
+    }
+
     /// The changes of leaders that members here see from now on.
     pub fn watch_failovers(&self) -> broadcast::Receiver<Failover> {
         self.shared.failovers.subscribe()
     }
 
     pub(crate) fn tell(&self, failover: Failover) {
+        if failover.trigger == Trigger::Silence {
+            self.shared.backoff.note_election();
+        }
         // Nobody need be watching.
         drop(self.shared.failovers.send(failover));
     }
@@ -295,8 +320,7 @@ fn committed_by(request: &AppendEntriesRequest<Types>) -> Option<u64> {
 }
 
 async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> {
-    let ask: VoteAsk = codec::from_bytes(&message, "vote request").map_err(|e| e.to_string())?;
-    let request = ask.into_request(group.inner.log.issued_vote());
+    let request = VoteAsk::decode(&message, group.inner.log.issued_vote()).map_err(|e| e.to_string())?;
     let response = match pre {
         true => group.inner.raft.pre_vote(request).await,
         false => group.inner.raft.vote(request).await,

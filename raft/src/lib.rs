@@ -11,6 +11,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
 
+mod backoff;
 mod codec;
 mod failover;
 mod group;

@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -22,9 +23,12 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, EntryPayload, OptionalSend};
 use serde::{Deserialize, Serialize};
+use tokio::time::Sleep;
 use tokio_util::task::TaskTracker;
 
+use crate::backoff::ElectionBackoff;
 use crate::codec::{self, AppendAnswer, LogIdForm, VoteAnswer, VoteAsk, VoteForm};
+use crate::failover::Witnessed;
 use crate::lease::Leases;
 use crate::machine::{SnapshotData, StateMachine};
 use crate::notices::{Demands, Notices};
@@ -32,7 +36,7 @@ use crate::peers::{Call, CallError, Class, Peers};
 use crate::snapshot;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 
-/// Service numbers of this crate, besides those of the connections themselves (8, 14 and 15); the server's own begin at
+/// Service numbers of this crate, besides those of the connections themselves (8, and 13 to 15); the server's own begin at
 /// [`FIRST_FREE_SERVICE`].
 pub(crate) mod service {
     pub const APPEND: u8 = 1;
@@ -54,6 +58,9 @@ pub const FIRST_FREE_SERVICE: u8 = 16;
 const PIPELINE: usize = 64;
 const PIPELINE_BYTES: usize = 4 << 20;
 
+/// The patience with a vote, in leader leases. A late vote still counts, and under load it may be the only kind.
+const VOTE_PATIENCE: u32 = 4;
+
 /// How long a follower that could not be reached is left alone.
 const BACKOFF: Duration = Duration::from_millis(50);
 
@@ -71,6 +78,10 @@ pub(crate) struct Network {
     pub scratch: std::path::PathBuf,
     /// What uses the machine holds a token, so that the element's end can wait for it.
     pub tasks: TaskTracker,
+    pub backoff: Arc<ElectionBackoff>,
+    pub witnessed: Arc<Witnessed>,
+    /// `election_max`: the time for which an answered heartbeat keeps a leader in office.
+    pub leader_lease: Duration,
 }
 
 impl Network {
@@ -149,18 +160,26 @@ impl Client {
         }
     }
 
-    async fn call<Q: Serialize, A: for<'de> Deserialize<'de>>(
+    async fn call<A: for<'de> Deserialize<'de>>(
         &self,
         service: u8,
-        ask: &Q,
-        option: &RPCOption,
+        body: &[u8],
+        limit: Duration,
     ) -> Result<A, RPCError<Types>> {
-        let answer = self.send(service, &codec::to_bytes(ask));
-        let bytes = tokio::time::timeout(option.hard_ttl(), answer)
+        let bytes = tokio::time::timeout(limit, self.send(service, body))
             .await
             .map_err(|e| network(&e))?
             .map_err(|e| unreachable(&e))?;
         self.decode(&bytes)
+    }
+
+    async fn ask_for_vote(
+        &self,
+        service: u8,
+        request: &VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let limit = self.network.leader_lease * VOTE_PATIENCE;
+        self.call::<VoteAnswer>(service, &VoteAsk::encode(request), limit).await.map(Into::into)
     }
 
     /// An answer; its mark is noted before anybody counts on it.
@@ -205,6 +224,7 @@ struct Sent {
     previous: Option<RaftLogId>,
     last: Option<RaftLogId>,
     bytes: usize,
+    is_empty: bool,
     answer: Call,
 }
 
@@ -217,6 +237,8 @@ struct Pipeline<'c, S> {
     sent: VecDeque<Sent>,
     /// A large append that waits for the answers to earlier ones, which it could overtake on its connection.
     held: Option<AppendEntriesRequest<Types>>,
+    /// Set once all that remains of the stream is a heartbeat.
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Pipeline<'_, S>
@@ -226,7 +248,28 @@ where
     fn send(&mut self, request: &AppendEntriesRequest<Types>) {
         let (answer, bytes) = self.client.send_append(request);
         let last = request.entries.last().map(|e| e.log_id).or(request.prev_log_id);
-        self.sent.push_back(Sent { previous: request.prev_log_id, last, bytes, answer });
+        self.sent.push_back(Sent {
+            previous: request.prev_log_id,
+            last,
+            bytes,
+            is_empty: request.entries.is_empty(),
+            answer,
+        });
+    }
+
+    /// Gives up a heartbeat, because openraft sends a follower no other until then. `RPCOption::soft_ttl` is less than the
+    /// heartbeat interval and would drop answers that still count, so the limit is the leader lease.
+    fn poll_deadline(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<AppendResult<Types>, RPCError<Types>>>> {
+        if self.input.is_some() || self.held.is_some() || !self.sent.iter().all(|sent| sent.is_empty) {
+            return Poll::Pending;
+        }
+        let limit = self.client.network.leader_lease;
+        ready!(self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(context));
+        self.sent.clear();
+        Poll::Ready(Some(Err(network(&io::Error::new(io::ErrorKind::TimedOut, "a heartbeat was not answered")))))
     }
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<AppendResult<Types>, RPCError<Types>>>> {
@@ -258,7 +301,7 @@ where
         let Some(first) = self.sent.front_mut() else {
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
-        let Poll::Ready(answer) = first.answer.poll_unpin(context) else { return Poll::Pending };
+        let Poll::Ready(answer) = first.answer.poll_unpin(context) else { return self.poll_deadline(context) };
         let result = self.sent.pop_front().map(|sent| append_answer(self.client, answer, sent.previous, sent.last));
         if !matches!(result, Some(Ok(Ok(_)))) {
             (self.input, self.held) = (None, None);
@@ -302,7 +345,8 @@ impl RaftNetworkV2<Types> for Client {
         }
         let client: &'s Client = self;
         let notices = Notices::new(demand, client.network.leases.is_some());
-        let mut pipeline = Pipeline { client, input: Some(input), notices, sent: VecDeque::new(), held: None };
+        let mut pipeline =
+            Pipeline { client, input: Some(input), notices, sent: VecDeque::new(), held: None, deadline: None };
         let answers = futures::stream::poll_fn(move |context| pipeline.poll_next(context));
         let stream: BoxStream<'s, _> = match client.network.leases {
             None => Box::pin(answers),
@@ -319,19 +363,21 @@ impl RaftNetworkV2<Types> for Client {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let answer: VoteAnswer = self.call(service::VOTE, &VoteAsk::from(&request), &option).await?;
-        Ok(answer.into())
+        self.ask_for_vote(service::VOTE, &request).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let answer: VoteAnswer = self.call(service::PRE_VOTE, &VoteAsk::from(&request), &option).await?;
-        Ok(answer.into())
+        // openraft tries again after its next timeout.
+        if self.network.witnessed.election_due().is_some_and(|due| !self.network.backoff.allows(due)) {
+            return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the election is delayed"))));
+        }
+        self.ask_for_vote(service::PRE_VOTE, &request).await
     }
 
     async fn full_snapshot(
@@ -362,7 +408,7 @@ impl RaftNetworkV2<Types> for Client {
             to: *request.to_node_id(),
             last: request.last_log_id().map(Into::into),
         };
-        let accepted: bool = self.call(service::TRANSFER, &ask, &option).await?;
+        let accepted: bool = self.call(service::TRANSFER, &codec::to_bytes(&ask), option.hard_ttl()).await?;
         if accepted {
             return Ok(Ok(()));
         }

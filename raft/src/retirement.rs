@@ -27,6 +27,8 @@ const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Retiring {
     pub(crate) is_retiring: AtomicBool,
     pub(crate) is_unfit: AtomicBool,
+    /// A copy of [`Peers::is_impaired`], since a service must not own the peers that own it.
+    pub(crate) is_impaired: AtomicBool,
 }
 
 /// The answer. Older programs take all but 1 for the first.
@@ -39,11 +41,12 @@ pub(crate) enum Readiness {
 
 impl Service for Retiring {
     fn call(&self, _from: Identity, _message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let readiness = match [&self.is_retiring, &self.is_unfit].map(|flag| flag.load(Ordering::Relaxed)) {
-            [true, _] => Readiness::Retiring,
-            [false, true] => Readiness::Unfit,
-            [false, false] => Readiness::Ready,
-        };
+        let readiness =
+            match [&self.is_retiring, &self.is_unfit, &self.is_impaired].map(|flag| flag.load(Ordering::Relaxed)) {
+                [true, ..] => Readiness::Retiring,
+                [false, false, false] => Readiness::Ready,
+                [false, ..] => Readiness::Unfit,
+            };
         Box::pin(std::future::ready(Ok(vec![readiness as u8].into())))
     }
 }

@@ -1,8 +1,9 @@
-//! Leaders that are no use to anybody are replaced without waiting for an election: those whose process has ended, and those that nobody can
-//! call.
+//! Leaders that are no use to anybody are replaced without waiting for an election: those whose
+//! process has ended, those that nobody can call, and those whose host loses large packets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,6 +11,7 @@ use futures::future::join_all;
 use crate::group::Group;
 use crate::host::Groups;
 use crate::peers::Peers;
+use crate::retirement::{Readiness, Retiring, readiness};
 use crate::types::{ElementId, InstanceId};
 
 /// How long all successions after one event may take; an election as after silence comes soon then.
@@ -75,6 +77,29 @@ pub(crate) async fn make_way(peers: Peers, groups: Arc<Groups>) {
                     Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership"),
                 }
             }
+        }
+    }
+}
+
+/// Hands over what is led here while this instance is [impaired](Peers::is_impaired). Its heartbeats are small, so no
+/// election would replace it.
+pub(crate) async fn leave_impaired_host(peers: Peers, groups: Arc<Groups>, retiring: Arc<Retiring>) {
+    let hand_over = async |group: &Group| {
+        let mut sound = BTreeSet::new();
+        for (voter, instance) in group.voters().electorate().filter(|(voter, _)| *voter != group.element()) {
+            // If all hosts are impaired, leadership must not go round.
+            if readiness(&peers, instance).await == Some(Readiness::Ready) {
+                sound.insert(voter);
+            }
+        }
+        group.offer_lead(|voter| sound.contains(&voter)).await;
+    };
+    loop {
+        crate::beat(crate::CALM).await;
+        retiring.is_impaired.store(peers.is_impaired(), Ordering::Relaxed);
+        if peers.is_impaired() {
+            let led: Vec<Group> = groups.read().values().filter(|group| group.term().is_some()).cloned().collect();
+            join_all(led.iter().map(hand_over)).await;
         }
     }
 }

@@ -279,10 +279,17 @@ impl RaftLogReader<Types> for GroupLog {
         })
     }
 
-    /// Nothing if the range begins below the purge mark: replication must not take what follows for what it asked for.
+    /// openraft keeps the entries that a replication stream may read, and forbids an empty result for a range that is not
+    /// empty. A missing first entry is therefore an error: replication must not take what follows for what it asked for.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         let entries = self.read(start, end, READ_BYTES_MAX)?;
-        Ok(if entries.first().is_some_and(|e| e.log_id.index == start) { entries } else { Vec::new() })
+        if start < end && entries.first().is_none_or(|e| e.log_id.index != start) {
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("entry {start} of {} is not in the log", self.id),
+            ));
+        }
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {

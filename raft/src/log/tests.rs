@@ -518,7 +518,7 @@ async fn replication_gets_nothing_rather_than_something_else_from_below_the_purg
     let mut log = store.group(ONE).unwrap();
     append(&mut log, entries(1, 0..20)).await;
     log.purge(log_id(1, 9)).await.unwrap();
-    assert_eq!(log.limited_get_log_entries(9, 15).await.unwrap(), []);
+    assert_eq!(log.limited_get_log_entries(9, 15).await.unwrap_err().kind(), std::io::ErrorKind::NotFound);
     assert_eq!(log.limited_get_log_entries(10, 15).await.unwrap(), entries(1, 10..15));
     assert_eq!(log.try_get_log_entries(5..15).await.unwrap(), entries(1, 10..15));
 }

@@ -274,6 +274,8 @@ impl Task {
         let mut heard = Instant::now();
         // Since the last look.
         let mut has_called = false;
+        // When the oldest unanswered ping was sent.
+        let mut pinged: Option<Instant> = None;
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -307,8 +309,13 @@ impl Task {
                     if heard.elapsed() > SILENCE_MAX {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {SILENCE_MAX:?}")));
                     }
+                    pinged.take_if(|at| *at <= heard);
+                    if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
+                        shared.findings.suspect(self.to);
+                    }
                     // Hearing is not enough: the other side listens for silence as well.
-                    if !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL {
+                    if !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2 {
+                        pinged.get_or_insert_with(Instant::now);
                         out.put(&Frame { kind: Kind::Ping, service: 0, call: 0, message: Bytes::new() });
                     }
                 }

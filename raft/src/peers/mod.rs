@@ -6,12 +6,14 @@
 //!
 //! A call that fails says whether the peer can have seen it: [`CallError::NotSent`] certainly not, [`CallError::Lost`] perhaps. The connection is
 //! dropped, and all its calls are lost, when the socket breaks or when the peer is silent for [`SILENCE_MAX`] although it was asked.
-//! [`Peers::call_around`] finds its way by a third instance where there is no connection.
+//! [`Peers::call_around`] finds its way by a third instance where there is no connection, or one that loses large
+//! messages ([`examination`]).
 //!
 //! Handshakes carry the wire version, the grid's UUID and the instance numbers: a stranger is refused by name. Then both sides introduce
 //! themselves ([`introduction`]): a peer whose program is too old for the grid, or whose data directory is an old copy, is refused too.
 
 mod complaints;
+mod examination;
 mod frame;
 mod introduction;
 mod link;
@@ -37,6 +39,7 @@ use uuid::Uuid;
 
 use crate::types::InstanceId;
 use complaints::Complaints;
+use examination::Findings;
 use frame::Hello;
 use introduction::{Acquaintances, Peer};
 use link::Link;
@@ -143,6 +146,7 @@ pub(crate) struct Shared {
     visits: Mutex<Visits>,
     acquaintances: Acquaintances,
     complaints: Complaints,
+    findings: Findings,
     /// Places for those who belong to no grid.
     strangers: Semaphore,
     pub(crate) stop: CancellationToken,
@@ -205,6 +209,7 @@ impl Peers {
                 visits: Mutex::default(),
                 acquaintances: Acquaintances::new(identity.incarnation, starts),
                 complaints: Complaints::default(),
+                findings: Findings::default(),
                 strangers: Semaphore::new(strangers::AT_ONCE_MAX),
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
@@ -360,6 +365,14 @@ impl Peers {
     /// Like [`Peers::call`] on the bulk connection, but goes by way of a third instance while there is no connection to the peer.
     /// The service is told that the third instance calls.
     pub async fn call_around(&self, to: InstanceId, service: ServiceId, message: Bytes) -> Result<Bytes, CallError> {
+        if self.is_lossy(to) {
+            let direct = CallError::NotSent { to, reason: "large packets are lost on the way".into() };
+            match Box::pin(relay::call(self, to, service, &message, direct)).await {
+                // A small message still passes.
+                Err(CallError::NotSent { .. }) => {}
+                result => return result,
+            }
+        }
         match self.call(to, Class::Bulk, service, message.clone()).await {
             Err(direct @ CallError::NotSent { .. }) => relay::call(self, to, service, &message, direct).await,
             result => result,
@@ -415,9 +428,9 @@ impl Peers {
             .map(|link| link.is_down())
     }
 
-    /// Whether the bulk connection to a peer stands. One that was not wanted so far is begun.
+    /// Whether the bulk connection to a peer stands, and carries any message. One that was not wanted so far is begun.
     fn is_connected(&self, instance: InstanceId) -> bool {
-        self.link(instance, Class::Bulk).is_ok_and(|link| link.is_connected())
+        !self.is_lossy(instance) && self.link(instance, Class::Bulk).is_ok_and(|link| link.is_connected())
     }
 
     /// Ends all connections and waits for their tasks.

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::frame::{CLASS_ONCE, Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, let_others_pass, write_welcome};
 use super::introduction::{self, Apart, Peer};
-use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, relay, strangers};
+use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, examination, relay, strangers};
 use crate::beat;
 use crate::types::InstanceId;
 
@@ -231,6 +231,9 @@ fn dispatch(shared: &Arc<Shared>, from: Identity, frame: Frame, out: &mut Outbox
             let work = match handler {
                 Some(handler) => handler.call(from, message),
                 None if service == relay::SERVICE => relay::pass_on(Peers { shared: shared.clone() }, message),
+                None if service == examination::SERVICE => {
+                    Box::pin(std::future::ready(Ok(shared.findings.echo(message))))
+                }
                 None => refused(format!("there is no service {service} here")),
             };
             let mut answer = Answer { service, call, work };

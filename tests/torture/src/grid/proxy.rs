@@ -32,6 +32,8 @@ pub enum Link {
         /// The rate of each connection.
         bytes_per_second: u32,
     },
+    /// As with a wrong MTU: small writes pass, and a connection is [silent](Link::Silent) from its first large one on.
+    LosesLarge,
     /// Bytes are held back until the link is opened again; connections stay, as with a pulled cable.
     Silent,
     /// Connections that would use the link are broken, and new ones end at once, as with a stopped machine.
@@ -42,6 +44,8 @@ pub enum Link {
 const CHUNKS_MAX: usize = 256;
 /// Bytes of a chunk.
 const CHUNK_BYTES: usize = 64 * 1024;
+/// The largest write that passes [`Link::LosesLarge`].
+const PACKET_BYTES: usize = 1400;
 
 type Links = Arc<Mutex<HashMap<(usize, usize), watch::Sender<Link>>>>;
 /// How many connections there are between two instances, by their numbers, the smaller one first.
@@ -226,7 +230,8 @@ where
                         tokio::time::sleep(Duration::from_secs(bytes.len() as u64) / bytes_per_second).await;
                         break;
                     }
-                    Link::Silent | Link::Refused => {
+                    Link::LosesLarge if bytes.len() <= PACKET_BYTES => break,
+                    Link::Silent | Link::Refused | Link::LosesLarge => {
                         if link.changed().await.is_err() {
                             return;
                         }

@@ -57,6 +57,8 @@ pub enum Fault {
     Bridge,
     /// An instance can only receive, or only send
     OneWay,
+    /// An instance loses large packets, as with a wrong MTU
+    LargeLoss,
     /// An instance's network links flap
     Flap,
     /// SIGSTOP for an instance
@@ -220,6 +222,15 @@ impl Fault {
                     grid.network.set(from, to, Link::Silent);
                 }
                 if is_deaf { "hears nobody" } else { "is heard by nobody" }.to_owned()
+            }
+            Fault::LargeLoss => {
+                let (incoming, outgoing, which) =
+                    [(true, false, "incoming"), (false, true, "outgoing"), (true, true, "all")][rng.random_range(0..3)];
+                for other in others(grid, victim) {
+                    let links = [incoming.then_some((other, victim)), outgoing.then_some((victim, other))];
+                    links.into_iter().flatten().for_each(|(from, to)| grid.network.set(from, to, Link::LosesLarge));
+                }
+                format!("loses {which} large packets")
             }
             Fault::Flap => "has links that come and go".to_owned(),
             Fault::Freeze => grid.host(victim).signal("STOP").await.map(|()| "is frozen".to_owned())?,

@@ -1,0 +1,149 @@
+//! Delays elections that would not help, because the leader is only short of CPU time.
+//!
+//! openraft's election timeout is fixed, so the delay holds back its pre-votes. Two signs cause one: leaders keep being
+//! replaced for silence, or this instance has itself just stalled, and so could not have heard them. The delay is
+//! bounded, and never applies to a transfer or to a leader whose process has ended. Safety does not depend on it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::pulse::{CALM, beat};
+
+/// For this long, an election or a stall counts.
+const MEMORY: Duration = Duration::from_secs(30);
+/// Elections that follow each other this closely have one cause, such as a host that led several groups.
+const EPISODE: Duration = Duration::from_secs(2);
+/// So many episodes within [`MEMORY`] cause no delay.
+const EPISODES_TOLERATED: usize = 2;
+/// From so many stalls within [`MEMORY`] on, the instance counts as starved.
+const STALLS_STARVED: usize = 3;
+/// In election timeouts: the delay for each further episode, that after a stall, and the longest. After a stall, a
+/// leader pauses for two timeouts before it sends heartbeats again.
+const STEP: u32 = 2;
+const AFTER_STALL: u32 = 3;
+const DELAY_MAX: u32 = 4;
+
+/// The state of one instance, which all its groups share.
+pub(crate) struct ElectionBackoff {
+    /// `election_max`.
+    timeout: Duration,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// When [`ElectionBackoff::watch`] last ran.
+    ticked: Instant,
+    /// When recent stalls ended, and when recent episodes began. The oldest first.
+    stalls: VecDeque<Instant>,
+    episodes: VecDeque<Instant>,
+}
+
+impl ElectionBackoff {
+    pub(crate) fn new(timeout: Duration) -> ElectionBackoff {
+        let state = State { ticked: Instant::now(), stalls: VecDeque::new(), episodes: VecDeque::new() };
+        ElectionBackoff { timeout, state: Mutex::new(state) }
+    }
+
+    /// The state as of now. An election timer may fire before the overdue tick.
+    fn current(&self) -> parking_lot::MutexGuard<'_, State> {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        if now - state.ticked > CALM + self.timeout {
+            state.stalls.push_back(now);
+            state.ticked = now;
+        }
+        state.stalls.retain(|at| now - *at < MEMORY);
+        state.episodes.retain(|at| now - *at < MEMORY);
+        state
+    }
+
+    /// Notices the stalls of the runtime that it runs on. Never returns.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        loop {
+            beat(CALM).await;
+            self.current().ticked = Instant::now();
+        }
+    }
+
+    /// A leader was replaced because it was silent.
+    pub(crate) fn note_election(&self) {
+        let mut state = self.current();
+        if state.episodes.back().is_some_and(|at| at.elapsed() < EPISODE) {
+            return;
+        }
+        state.episodes.push_back(Instant::now());
+        if state.episodes.len() == EPISODES_TOLERATED + 1 {
+            drop(state);
+            tracing::warn!("leaders keep changing, so elections now wait longer: check the CPU load and the network");
+        }
+    }
+
+    /// Whether leaders keep changing.
+    pub(crate) fn is_unsteady(&self) -> bool {
+        self.current().episodes.len() > EPISODES_TOLERATED
+    }
+
+    /// Whether this instance keeps stalling for longer than the election timeout.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.current().stalls.len() >= STALLS_STARVED
+    }
+
+    /// Whether an election that has been due since `due` may begin.
+    pub(crate) fn allows(&self, due: Instant) -> bool {
+        let state = self.current();
+        let steps = u32::try_from(state.episodes.len().saturating_sub(EPISODES_TOLERATED)).unwrap_or(DELAY_MAX);
+        let has_stalled = state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL);
+        due.elapsed() >= self.timeout * DELAY_MAX || (!has_stalled && due.elapsed() >= self.timeout * STEP * steps)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(600);
+
+    /// In election timeouts.
+    async fn delay(backoff: &ElectionBackoff) -> u32 {
+        let (due, mut timeouts) = (Instant::now(), 0);
+        while !backoff.allows(due) {
+            sleep(TIMEOUT).await;
+            timeouts += 1;
+        }
+        timeouts
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_elections_raise_the_delay_up_to_a_limit_and_are_forgotten() {
+        let backoff = Arc::new(ElectionBackoff::new(TIMEOUT));
+        tokio::spawn(backoff.clone().watch());
+        let mut delays = Vec::new();
+        for _ in 0..5 {
+            (0..12).for_each(|_| backoff.note_election());
+            delays.push(delay(&backoff).await);
+            sleep(EPISODE).await;
+        }
+        assert_eq!((delays, backoff.is_unsteady()), (vec![0, 0, 2, 4, 4], true));
+        sleep(MEMORY).await;
+        assert_eq!((delay(&backoff).await, backoff.is_unsteady(), backoff.is_starved()), (0, false, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn own_stalls_delay_an_election_but_not_for_ever() {
+        let backoff = Arc::new(ElectionBackoff::new(TIMEOUT));
+        tokio::spawn(backoff.clone().watch());
+        advance(2 * TIMEOUT).await;
+        assert_eq!((delay(&backoff).await, backoff.is_starved()), (AFTER_STALL, false));
+        let due = Instant::now();
+        for is_allowed in [false, true] {
+            advance(2 * TIMEOUT).await;
+            assert_eq!(backoff.allows(due), is_allowed);
+        }
+        assert!(backoff.is_starved());
+    }
+}

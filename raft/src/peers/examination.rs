@@ -1,0 +1,165 @@
+//! Finds the peers with which small messages pass and large ones do not, as with a wrong MTU.
+//!
+//! TCP hides such a fault: a connection stalls at its first large message, and the next one works until it meets one
+//! too. Nothing is sent while all connections make progress. A stall starts an examination of that peer and a few
+//! others, and makes the stalled peer examine its own. A peer is *lossy* if it keeps answering small probes while a large one stays
+//! unanswered. A peer that answers nothing is not lossy, because elections and relays already deal with it.
+//!
+//! Calls go around a lossy peer if they can. An instance with which most peers are lossy is *impaired*, and gives up its
+//! leaderships. A wrong finding costs only speed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{join_all, select_ok};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::link::Link;
+use super::{Call, CallError, Class, Peers, ServiceId};
+use crate::types::InstanceId;
+
+/// Echoes its message. Members of a grid have it without registering it.
+pub(super) const SERVICE: ServiceId = 13;
+
+/// The message that asks its receiver to examine its own peers.
+const EXAMINE: &[u8] = b"?";
+
+/// More than a jumbo frame.
+static LARGE: [u8; 12 << 10] = [0; 12 << 10];
+
+/// A peer is lossy if it answers this many small probes in a row, with these pauses, before the large one.
+const SMALL_PROBES: usize = 4;
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
+/// A peer that takes longer for a small probe is slow or silent, and not lossy.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+/// The number of unsuspected peers in an examination. They show on which side the fault is.
+const CONTROLS: usize = 3;
+/// The pause between two examinations while any peer is lossy.
+const REPEAT_AFTER: Duration = Duration::from_secs(2);
+
+/// The results of the examinations.
+#[derive(Default)]
+pub(super) struct Findings {
+    state: Mutex<State>,
+    wanted: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The peers whose connections have stalled since the last examination began.
+    suspects: BTreeSet<InstanceId>,
+    lossy: BTreeSet<InstanceId>,
+    is_impaired: bool,
+}
+
+impl Findings {
+    /// A connection to this peer has stalled.
+    pub(super) fn suspect(&self, peer: InstanceId) {
+        self.state.lock().suspects.insert(peer);
+        self.wanted.notify_one();
+    }
+
+    /// The service's answer.
+    pub(super) fn echo(&self, message: Bytes) -> Bytes {
+        if message == EXAMINE {
+            self.wanted.notify_one();
+        }
+        message
+    }
+}
+
+/// Whether a probe reached its peer and came back. An older binary refuses it, which shows as much of the way there.
+async fn is_answered(call: Call) -> Result<(), ()> {
+    if matches!(call.await, Ok(_) | Err(CallError::Refused { .. })) { Ok(()) } else { Err(()) }
+}
+
+impl Peers {
+    /// The peers with which large messages are lost.
+    pub fn lossy(&self) -> BTreeSet<InstanceId> {
+        self.shared.findings.state.lock().lossy.clone()
+    }
+
+    /// Whether large messages to or from a peer are lost.
+    pub fn is_lossy(&self, peer: InstanceId) -> bool {
+        self.shared.findings.state.lock().lossy.contains(&peer)
+    }
+
+    /// Whether large messages are lost with at least two peers, and with most of those that were examined and answered.
+    pub fn is_impaired(&self) -> bool {
+        self.shared.findings.state.lock().is_impaired
+    }
+
+    /// Whether a peer is lossy; `None` if it does not answer small probes either.
+    async fn examine(&self, peer: InstanceId, address: String, is_suspect: bool) -> Option<bool> {
+        // A connection is of no more use once it has stalled.
+        let [small, large] = [(); 2].map(|()| Link::open(&self.shared, peer, Class::Consensus, address.clone()));
+        let passes = async {
+            match is_answered(large.send(SERVICE, Bytes::from_static(&LARGE))).await {
+                Ok(()) => Some(false),
+                Err(()) => std::future::pending().await,
+            }
+        };
+        let is_alive = async {
+            for number in 0..SMALL_PROBES {
+                if number > 0 {
+                    sleep(PROBE_PAUSE).await;
+                }
+                let probe = Bytes::from_static(if is_suspect && number == 0 { EXAMINE } else { b"" });
+                // The handshake of a new connection may itself be too large.
+                let standing =
+                    [Class::Consensus, Class::Bulk].map(|class| self.send(peer, class, SERVICE, probe.clone()));
+                let calls = standing.into_iter().chain([small.send(SERVICE, probe)]);
+                timeout(ANSWER_MAX, select_ok(calls.map(|call| Box::pin(is_answered(call))))).await.ok()?.ok()?;
+            }
+            Some(true)
+        };
+        tokio::select! {
+            biased;
+            is_lossy = passes => is_lossy,
+            is_lossy = is_alive => is_lossy,
+        }
+    }
+
+    /// Examines the peers whenever there is a reason. Never returns.
+    pub(crate) async fn keep_examining(self) {
+        let findings = &self.shared.findings;
+        for round in 0_u32.. {
+            if self.lossy().is_empty() {
+                findings.wanted.notified().await;
+            }
+            let (suspects, own) = (std::mem::take(&mut findings.state.lock().suspects), self.identity().instance);
+            let others = self.addresses().into_iter().filter(|(peer, _)| *peer != own);
+            let (mut peers, mut others): (Vec<_>, Vec<_>) =
+                others.partition(|(peer, _)| suspects.contains(peer) || self.is_lossy(*peer));
+            others.sort_unstable();
+            let first = own.wrapping_add(round) as usize % others.len().max(1);
+            others.rotate_left(first);
+            peers.extend(others.into_iter().take(CONTROLS));
+            let examine =
+                |(peer, address): &(InstanceId, String)| self.examine(*peer, address.clone(), suspects.contains(peer));
+            let results = join_all(peers.iter().map(examine)).await;
+            let lossy = peers.iter().zip(&results).filter(|(_, result)| **result == Some(true));
+            self.record(lossy.map(|((peer, _), _)| *peer).collect(), results.iter().flatten().count());
+            sleep(if self.lossy().is_empty() { PROBE_PAUSE } else { REPEAT_AFTER }).await;
+        }
+    }
+
+    fn record(&self, lossy: BTreeSet<InstanceId>, answering: usize) {
+        let before = {
+            let mut state = self.shared.findings.state.lock();
+            state.is_impaired = lossy.len() >= 2 && 2 * lossy.len() > answering;
+            std::mem::replace(&mut state.lossy, lossy.clone())
+        };
+        for &peer in lossy.difference(&before) {
+            tracing::warn!(peer, "large packets to or from another instance are lost: check the MTU and firewalls");
+            // Its calls end as lost now, and are sent again another way.
+            self.shared.links.lock().remove(&(peer, Class::Bulk));
+        }
+        for &peer in before.difference(&lossy) {
+            tracing::info!(peer, "large packets to and from another instance are no longer found to be lost");
+        }
+    }
+}
