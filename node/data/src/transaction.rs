@@ -16,6 +16,7 @@ mod lockers;
 mod optimistic;
 mod routing;
 mod scan;
+mod snapshot_scope;
 mod table_locks;
 
 use std::any::Any;
@@ -49,6 +50,7 @@ use isolation::{WeakIsolation, changed_catalog};
 use lock_log::LockMark;
 use optimistic::{Optimistic, Shortcut};
 use routing::Partial;
+use snapshot_scope::StatementScope;
 use table_locks::TableLockState;
 
 /// The transaction of a session.
@@ -86,6 +88,7 @@ pub struct SessionTransaction {
     recorded: bool,
     /// Which kind of first read takes a global read snapshot.
     cut: CutAt,
+    scope: StatementScope,
     /// This transaction is the retry of one that had a conflict.
     repeats: bool,
     /// See [`coordinator::Options::queues`].
@@ -167,6 +170,7 @@ impl SessionTransaction {
             wrote_to: Vec::new(),
             recorded: false,
             cut: CutAt::None,
+            scope: StatementScope::default(),
             repeats,
             queues,
             has_lock_modes,
@@ -228,8 +232,7 @@ impl SessionTransaction {
         };
         self.cut = CutAt::None;
         if wanted && self.known.map.members.len() > 1 && self.wrote_to.is_empty() {
-            // If none can be taken, the reads are validated as usual.
-            Box::pin(self.txn.take_cut(&self.known.map.participants())).await.map_err(self.fail())?;
+            Box::pin(self.take_read_snapshot(false, scan)).await?;
         }
         Ok(())
     }
@@ -255,6 +258,7 @@ impl Transaction for SessionTransaction {
         self.begin_view(options);
         self.read_mark = None;
         self.statement_has_table = false;
+        self.scope = StatementScope::new(options.alone || self.is_read_committed());
         if options.alone && options.repeated {
             self.database.optimism.note_conflict();
         }
@@ -303,6 +307,10 @@ impl Transaction for SessionTransaction {
             self.cut = if any { CutAt::Any } else { CutAt::Scan };
             self.shortcut = (self.is_first_attempt && !any).then_some(Shortcut::Lease);
         }
+    }
+
+    fn only_planned_tables(&mut self) {
+        self.scope.is_complete = true;
     }
 
     fn only_changes(&mut self) {
@@ -411,6 +419,7 @@ impl Transaction for SessionTransaction {
     fn uses_table(&mut self, table: &Table) {
         self.partial.told.clear();
         self.statement_has_table = true;
+        self.scope.add(table, &self.known);
         if let Some(weak) = &mut self.weak {
             return weak.read_view.uses(table.id);
         }

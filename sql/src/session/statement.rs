@@ -539,6 +539,9 @@ pub(super) async fn plan(
             }
             open.catalog = Some(catalog);
             open.transaction.allow_partial(may_be_partial(&plan, settings));
+            if !plan.effects.nests_statements() && !plan.effects.is_utility {
+                open.transaction.only_planned_tables();
+            }
             if surroundings.commits && plan.effects.only_reads() {
                 open.transaction.only_reads(ReadExtent::Statement);
             } else if plan.effects.is_plain_change() {

@@ -179,6 +179,10 @@ impl Transaction for TemporaryTransaction {
         if is_temporary(&range.start) { Ok(()) } else { self.inner.lock_range(placement, range, wait).await }
     }
 
+    fn only_planned_tables(&mut self) {
+        self.inner.only_planned_tables();
+    }
+
     fn only_reads(&mut self, extent: ReadExtent) {
         self.inner.only_reads(extent);
     }

@@ -1,12 +1,12 @@
 //! The state of one database at this gateway, including its catalog cache.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
@@ -18,7 +18,7 @@ use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, Transaction, TxnError};
 use quorate_txn::distribution::Map;
-use quorate_txn::protocol::{Epoch, GatewayId, SetId};
+use quorate_txn::protocol::{Epoch, GatewayId, LogIndex, SetId};
 
 use super::durability::Durability;
 use super::errors::session_error;
@@ -52,6 +52,9 @@ pub(crate) struct DatabaseState {
     known: RwLock<Arc<CatalogSnapshot>>,
     /// When the last successful reload of the catalog began.
     refreshed_at: RwLock<Option<Instant>>,
+    /// For sets without an element here: the index of the last change to the set's system rows, and the catalog version
+    /// as of that change. A lock response that names the same index shows that the version is still current.
+    pub(crate) confirmed_catalogs: Mutex<BTreeMap<SetId, (LogIndex, VersionRow)>>,
     row_ids: AtomicU64,
     /// The number of losses that this process has recorded.
     pub(crate) losses_noted: AtomicU32,
@@ -158,6 +161,7 @@ impl DatabaseState {
             recorded: RwLock::new((sets_of(directory), directory.map.version)),
             known: RwLock::new(Arc::new(known)),
             refreshed_at: RwLock::default(),
+            confirmed_catalogs: Mutex::default(),
             row_ids: AtomicU64::new(0),
             losses_noted: AtomicU32::new(0),
             level: AtomicU32::new(level),

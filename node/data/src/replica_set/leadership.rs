@@ -22,6 +22,8 @@ use crate::store::element::Element;
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// A new leader keeps leading for this long, so that failures in quick succession do not make leadership flap.
 const MIN_TENURE: Duration = Duration::from_secs(3);
+/// The same while leaders keep falling silent, as the preferred one may be about to do again.
+const MIN_TENURE_UNSTEADY: Duration = Duration::from_secs(20);
 /// The delay while large transactions are in progress here, which a transfer would restart.
 pub(crate) const STAGED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long an instance that stands in for a preferred leader defers its compactions.
@@ -83,6 +85,7 @@ impl LeadershipTransfer {
         // An apparent stand-in may have followed a load that has since ended.
         let is_optional = is_for_load || (follows && self.postponed.is_none_or(|(_, pause)| pause < PAUSE_STANDING_IN));
         let rest = match replica.status().staged {
+            0 if context.raft.is_unsteady() => MIN_TENURE_UNSTEADY,
             0 => MIN_TENURE,
             _ if is_for_load => return,
             _ => STAGED_WAIT_MAX,

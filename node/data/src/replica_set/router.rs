@@ -53,6 +53,8 @@ const WATCH_AFTER: Duration = Duration::from_millis(50);
 
 /// A set counts as unavailable if a majority of its members is unreachable after this long.
 const UNAVAILABLE_AFTER: Duration = Duration::from_millis(700);
+/// A connection to a silent instance has broken by then.
+const REACH_TIMEOUT: Duration = peers::SILENCE_MAX.saturating_mul(2);
 /// The maximum size of a [brief](is_brief) request, in bytes.
 const BRIEF: usize = 2048;
 /// The maximum number of keys in a brief request, and of rows in its response. Each row can be a MiB.
@@ -189,6 +191,37 @@ impl Router {
     /// Whether this instance's own element leads the set, as far as it knows.
     pub fn leads(&self, set: SetId) -> bool {
         self.led(set).is_some()
+    }
+
+    /// Whether this instance has a loaded element of the set.
+    pub fn has_element(&self, set: SetId) -> bool {
+        self.element(set).is_some()
+    }
+
+    /// Whether some set may serve this instance: `false` only if a majority of every set is unreachable, also through
+    /// other instances. It sends nothing while an element here is in touch with its set.
+    pub async fn reaches_any_set(&self) -> bool {
+        let sets: Vec<SetId> = self.sets.read().keys().copied().collect();
+        let is_in_touch = |set: &SetId| self.element(*set).and_then(|it| it.group()).is_some_and(|it| it.is_in_touch());
+        if sets.is_empty() || sets.iter().any(is_in_touch) {
+            return true;
+        }
+        let probe = async |set: SetId| loop {
+            // A leader that is cut off answers heartbeats, so one of this instance is no sign of life.
+            let operation = match self.leads(set) {
+                true => Operation::Snapshot { at: None, proof: true },
+                false => Operation::Heartbeat,
+            };
+            let call = self.call(set, Request::new(Sender::Set(set), Timestamp::ZERO, operation));
+            match tokio::time::timeout(REACH_TIMEOUT, call).await {
+                Ok(Err(CallError::Unavailable(_))) => return Err(()),
+                Ok(Err(CallError::Lost(_))) => tokio::time::sleep(RETRY_PAUSE).await,
+                _ => return Ok(()),
+            }
+        };
+        // One set usually settles it.
+        let others = sets[1..].iter().map(|set| Box::pin(probe(*set)));
+        probe(sets[0]).await.is_ok() || (sets.len() > 1 && futures::future::select_ok(others).await.is_ok())
     }
 
     /// This instance's element of the set, if it leads.

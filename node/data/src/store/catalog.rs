@@ -19,9 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_sql::catalog::{Catalog, Description};
+use quorate_sql::catalog::{Catalog, Description, HOME_SLOT};
 use quorate_sql::error::Error;
-use quorate_sql::storage::Extents;
+use quorate_sql::storage::system_rows::SystemRow;
+use quorate_sql::storage::{Extents, Placement};
 use quorate_txn::distribution::{Map, Slot};
 use quorate_txn::protocol::{GatewayId, SetId, TxnId};
 use rpds::HashTrieMapSync;
@@ -204,6 +205,7 @@ pub struct CatalogSnapshot {
     /// The readable sets in ascending order, each with its slots.
     pub sets: Vec<(SetId, Vec<Slot>)>,
     extents: OnceLock<Extents>,
+    occupied_sets: OnceLock<Option<Vec<SetId>>>,
 }
 
 impl CatalogSnapshot {
@@ -221,7 +223,15 @@ impl CatalogSnapshot {
         let slots_of = |set| map.slots().filter(|(_, owner)| *owner == set).map(|(slot, _)| slot).collect();
         let sets = map.complete().map(|set| (set, slots_of(set))).collect();
         let catalog = Arc::new(Catalog::new(version.version, tables));
-        Ok(Self { catalog, version, rows: rows.into_iter().collect(), map, sets, extents: OnceLock::new() })
+        Ok(Self {
+            catalog,
+            version,
+            rows: rows.into_iter().collect(),
+            map,
+            sets,
+            extents: OnceLock::new(),
+            occupied_sets: OnceLock::new(),
+        })
     }
 
     /// The catalog at a later `version`, given the rows that were written or deleted since. The map must be unchanged.
@@ -238,12 +248,42 @@ impl CatalogSnapshot {
         let descriptions = changed.iter().filter_map(|id| rows.get(id)).map(|row| Description::decode(row));
         let catalog = self.catalog.refreshed(version.version, &changed, descriptions.collect::<Result<Vec<_>, _>>()?);
         let (map, sets) = (self.map.clone(), self.sets.clone());
-        Ok(Self { catalog: Arc::new(catalog), version, rows, map, sets, extents: OnceLock::new() })
+        Ok(Self {
+            catalog: Arc::new(catalog),
+            version,
+            rows,
+            map,
+            sets,
+            extents: OnceLock::new(),
+            occupied_sets: OnceLock::new(),
+        })
     }
 
     /// The key ranges of its tables and indexes.
     pub fn extents(&self) -> &Extents {
         self.extents.get_or_init(|| Extents::of(&self.catalog))
+    }
+
+    /// The sets with the default home, a table or a sequence's counter, ascending. `None` if those are all sets.
+    pub fn occupied_sets(&self) -> Option<&[SetId]> {
+        let find = || {
+            let mut placements = vec![Placement::Slot(HOME_SLOT)];
+            for table in self.catalog.tables().filter(|table| table.has_storage()) {
+                placements.push(Placement::of_all(table));
+                placements.extend(table.successor.as_ref().map(|new| Placement::of_all(&new.table(table))));
+            }
+            placements.extend(self.catalog.sequences().map(|it| SystemRow::counter(it.counter).placement));
+            let mut sets = BTreeSet::new();
+            for placement in placements {
+                match placement {
+                    Placement::Slot(slot) => drop(sets.insert(self.map.owner(slot))),
+                    Placement::AllSlots => return None,
+                    Placement::Duplicate => {}
+                }
+            }
+            (sets.len() < self.map.members.len()).then(|| Vec::from_iter(sets))
+        };
+        self.occupied_sets.get_or_init(find).as_deref()
     }
 
     /// The readable sets, rotated by `turn`.

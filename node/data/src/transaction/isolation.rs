@@ -17,7 +17,7 @@ use quorate_txn::protocol::SetId;
 use super::id_set::IdSet;
 use super::{CutAt, SessionTransaction};
 use crate::database::errors::moved;
-use crate::store::catalog::{CatalogSnapshot, table_key};
+use crate::store::catalog::{CatalogSnapshot, VersionRow, table_key};
 
 /// The state of a transaction below SERIALIZABLE.
 pub(super) struct WeakIsolation {
@@ -194,9 +194,7 @@ impl SessionTransaction {
             return Ok(());
         }
         weak.read_view.cut = CutAt::None;
-        let sets = self.known.map.participants();
-        // If none can be taken, the view is validated instead.
-        Box::pin(weak.read_view.view.take_cut(&sets)).await.map(drop).map_err(self.fail())
+        Box::pin(self.take_read_snapshot(true, scan)).await
     }
 
     /// Reads keys of a set in the view, together with the catalog rows that are still to be compared there.
@@ -291,15 +289,28 @@ impl SessionTransaction {
         let Some(weak) = &mut self.weak else { return Ok(()) };
         let led = || self.wrote_to.iter().copied().find(|set| router.leads(*set));
         let set = weak.locked_in.or_else(led).unwrap_or(reading);
-        let view = self.txn.system_view(weak.locked_in);
+        // With an element of the set, the rows are read here. Without one, that would take a request.
+        let remote = weak.locked_in.filter(|set| !router.has_element(*set));
+        let state = remote.and_then(|set| self.txn.system_index(set)).map(|index| (index, self.known.version));
+        if state.is_some() && self.database.confirmed_catalogs.lock().get(&set) == state.as_ref() {
+            weak.read_view.unseen.clear();
+            return Ok(());
+        }
+        // Only a snapshot that is newer than the lock response is sure to show all changes up to that index.
+        let view = if state.is_some() { self.txn.view() } else { self.txn.system_view(weak.locked_in) };
         let unseen = weak.read_view.unseen.clone();
         let read_view = std::mem::replace(&mut weak.read_view, ReadView { unseen, ..ReadView::of(view, CutAt::None) });
-        let checked = self.get_in_view(set, &[]).await;
+        let checked = self.get_in_view(set, &Vec::from_iter(state.map(|_| VersionRow::key()))).await;
         // A statement that goes on must not read table rows in the system view.
         if let Some(weak) = &mut self.weak {
             weak.read_view = read_view;
         }
-        checked.map(drop)
+        if let Some((state, row)) = state.zip(checked?.pop())
+            && VersionRow::decode(row)? == state.1
+        {
+            self.database.confirmed_catalogs.lock().insert(set, state);
+        }
+        Ok(())
     }
 
     /// At READ COMMITTED, fixes the statement's moment before it may wait for a lock. A validation after the wait would

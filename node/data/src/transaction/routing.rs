@@ -46,7 +46,10 @@ impl SessionTransaction {
     /// The set in which copies of duplicate rows are read: one in use already or about to be, else one led nearby.
     pub(super) fn reading_set(&self) -> SetId {
         let nearby = || self.known.sets[self.database.gateway.instance() as usize % self.known.sets.len()].0;
-        self.wrote_to.last().copied().or(self.read_from).or_else(|| self.home_in_use()).unwrap_or_else(nearby)
+        let set =
+            self.wrote_to.last().copied().or(self.read_from).or_else(|| self.home_in_use()).unwrap_or_else(nearby);
+        // A read beyond a partial snapshot would have to be validated.
+        self.txn.within_cut(self.weak.as_ref().map(|weak| &weak.read_view.view), set)
     }
 
     /// The set of a home that the running statement uses. A read elsewhere would add a participant to the commit.

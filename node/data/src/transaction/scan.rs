@@ -1,10 +1,12 @@
 //! Scans over replica sets, a page at a time: one set after the other, or all merged in key order.
 //!
-//! Either way, a long scan has the next pages of its sets read ahead in parallel. That does not change its result.
+//! Either way, a long scan has the next pages of its sets, or of parts of its only set, read ahead in parallel. That does
+//! not change its result.
 
 mod merged;
 mod progress;
 mod ranges;
+mod splits;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_sql::error::Error;
@@ -12,6 +14,7 @@ use quorate_sql::program;
 use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
 use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanProgram, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
+use quorate_txn::traits::Sets;
 
 use super::SessionTransaction;
 use merged::SetPage;
@@ -125,14 +128,29 @@ impl SessionTransaction {
             position = (!cursor.is_empty() && (is_anywhere || sets.get(at) == Some(&set))).then_some(cursor);
         }
         let Some(set) = sets.get(at).copied() else { return Ok(ScanPage::default()) };
-        let mut batch = vec![self.page_request(set, bounds(scan, position), scan, is_first)];
-        if self.reads_ahead(scan, &progress) {
+        let ((start, end), reads_ahead) = (bounds(scan, position), self.reads_ahead(scan, &progress));
+        let mut points = Vec::new();
+        if reads_ahead && sets.len() == 1 && !scan.reverse {
+            let find = || self.database.router.local(set).map(|it| splits::split_points(&*it, &scan.range, &start));
+            points.extend(
+                progress
+                    .splits
+                    .get_or_insert_with(|| find().unwrap_or_default())
+                    .iter()
+                    .filter(|it| **it > start)
+                    .cloned(),
+            );
+        }
+        let parts = [start].into_iter().chain(points.clone()).zip(points.iter().cloned().chain([end]));
+        let mut batch = Vec::from_iter(parts.map(|part| self.page_request(set, part, scan, is_first)));
+        if reads_ahead {
             let later = sets[at..].iter().take(SETS_AHEAD).skip(1);
             batch.extend(later.map(|set| self.page_request(*set, bounds(scan, None), scan, false)));
             self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Range);
             batch.truncate(1);
         }
-        let page = self.scan_sets(batch, scan, &mut progress).await?.remove(0);
+        let mut page = self.scan_sets(batch, scan, &mut progress).await?.remove(0);
+        page.resume = page.resume.or_else(|| points.first().cloned());
         let (page, output) = match page {
             // An ordered plan that was not pushed down runs here. As at the element, the page ends before the first
             // failing row.

@@ -19,6 +19,8 @@ pub(super) struct ScanProgress {
     /// A page in this transaction has ended before its set's range did.
     pub(super) had_full_page: bool,
     pub(super) ahead: ReadAhead,
+    /// The keys that divide a scan of one set into parts, once they have been chosen.
+    pub(super) splits: Option<Vec<Bytes>>,
     pub(super) leftovers: Option<Leftovers>,
 }
 

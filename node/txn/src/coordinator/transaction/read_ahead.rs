@@ -1,4 +1,5 @@
-//! Read-ahead for long scans: tasks read the next pages of several replica sets in parallel.
+//! Read-ahead for long scans: tasks read the next pages of several replica sets, or of several parts of one
+//! set's range, in parallel.
 //!
 //! A prefetched page is only a cached response. Its task reads at a copy of the snapshot, records nothing, and never
 //! moves the snapshot. The scan still reads each page through [`Transaction::read_batch`], which uses the prefetched
@@ -78,7 +79,7 @@ struct SnapshotKey {
     is_past: bool,
 }
 
-/// The pages of one replica set.
+/// The pages of one range of a replica set.
 struct Stream {
     set: SetId,
     snapshot: SnapshotKey,
@@ -88,6 +89,14 @@ struct Stream {
     pages: mpsc::UnboundedReceiver<(Box<PrefetchedPage>, Reservation)>,
     buffer: Arc<Buffer>,
     task: AbortHandle,
+}
+
+impl Stream {
+    /// Whether it reads ahead for these reads. The parts of a forward scan differ in their ends.
+    fn serves(&self, reads: &SetReads) -> bool {
+        let is_other_part = matches!((&self.next, reads.ranges.first()), (ReadOp::Scan { end, reverse: false, .. }, Some(range)) if *end != range.end);
+        self.set == reads.set && !(is_other_part && self.extent == ReadAheadExtent::Range)
+    }
 }
 
 impl Drop for Stream {
@@ -171,7 +180,7 @@ impl PrefetchedPage {
 }
 
 impl Transaction {
-    /// Starts to read the first range of each set ahead, in the transaction or in one of its views, unless that is in
+    /// Starts to read the first range of each entry ahead, in the transaction or in one of its views, unless that is in
     /// progress. Ranges that depend on staged writes or need locks are left to the scan.
     pub fn start_read_ahead(
         &mut self,
@@ -187,7 +196,7 @@ impl Transaction {
             let read = self.prefetchable_read(at, reads);
             let (reader, its) = self.reader(view.as_deref_mut(), at);
             let wanted = reader.snapshot_key().zip(read);
-            if let Some(position) = streams.iter().position(|stream| stream.set == reads.set) {
+            if let Some(position) = streams.iter().position(|stream| stream.serves(reads)) {
                 let stream = &streams[position];
                 if wanted.as_ref().is_some_and(|(snapshot, read)| stream.snapshot == *snapshot && stream.next == *read)
                 {
@@ -209,7 +218,13 @@ impl Transaction {
                     changed: Notify::new(),
                 };
                 // A scan of one set gains no parallelism elsewhere.
-                let choose = || (batch.len() > 1).then(|| reader.remote_replica(its, &read))?.map(Arc::new);
+                let choose = || {
+                    batch
+                        .iter()
+                        .any(|other| other.set != reads.set)
+                        .then(|| reader.remote_replica(its, &read))?
+                        .map(Arc::new)
+                };
                 let replica = ahead.replicas.entry(reads.set).or_insert_with(choose).clone();
                 streams.push(reader.start_stream(its, snapshot, read, extent, Arc::new(buffer), replica));
             }
@@ -223,7 +238,7 @@ impl Transaction {
         let deadline = tokio::time::Instant::now() + PAGE_TIMEOUT;
         let (mut has_hit, mut has_missed) = (false, false);
         for reads in batch {
-            let Some(position) = ahead.streams.iter().position(|stream| stream.set == reads.set) else { continue };
+            let Some(position) = ahead.streams.iter().position(|stream| stream.serves(reads)) else { continue };
             let mut stream = ahead.streams.swap_remove(position);
             let Ok(received) = tokio::time::timeout_at(deadline, stream.pages.recv()).await else {
                 *ahead = ReadAhead { has_timed_out: true, ..ReadAhead::default() };

@@ -1,0 +1,65 @@
+//! Divides a long scan of one replica set into parts that are read ahead in parallel.
+//!
+//! The bounds are interpolated between the keys at both ends, as this instance's element has them. They only guide the
+//! read-ahead: the scan still returns every part, in key order.
+
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use quorate_txn::protocol::{ReadAnswer, ReadOp, ReadResult};
+use quorate_txn::traits::LocalReads;
+
+/// A part must be expected to be this many times as long as the scan so far.
+const PART_PAGES_MIN: u128 = 3;
+
+/// One more than there are cores, since the parts are uneven.
+static PARTS_MAX: LazyLock<u128> =
+    LazyLock::new(|| 1 + std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(7) as u128);
+
+/// The ascending keys at which to divide the rest of `range`, from `position` on.
+pub(super) fn split_points(element: &dyn LocalReads, range: &Range<Bytes>, position: &[u8]) -> Vec<Bytes> {
+    let outermost = |reverse| {
+        let (start, end) = (range.start.clone(), range.end.clone());
+        let read = ReadOp::Scan { start, end, reverse, rows_max: 1, bytes_max: 1, program: None };
+        let ReadAnswer::Rows(results) = element.read(element.newest_snapshot().0, true, &[read])? else { return None };
+        let ReadResult::Page { rows, .. } = results.first()? else { return None };
+        rows.iter().next().map(|(key, _)| Bytes::copy_from_slice(key))
+    };
+    outermost(false)
+        .zip(outermost(true))
+        .map_or_else(Vec::new, |(first, last)| interpolate(&first, position, &last, *PARTS_MAX))
+}
+
+/// Treats the 16 bytes after the common prefix as a number.
+fn interpolate(first: &[u8], position: &[u8], last: &[u8], parts_max: u128) -> Vec<Bytes> {
+    if !(first < position && position < last) {
+        return Vec::new();
+    }
+    let prefix = &first[..first.iter().zip(last).take_while(|(one, other)| one == other).count()];
+    let number =
+        |key: &[u8]| u128::from_be_bytes(std::array::from_fn(|at| key.get(prefix.len() + at).copied().unwrap_or(0)));
+    let (done, left) = (number(position) - number(first), number(last) - number(position));
+    let parts = (left / done.max(1) / PART_PAGES_MIN).min(parts_max);
+    (1..parts).map(|part| [prefix, &(number(position) + left / parts * part).to_be_bytes()].concat().into()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_rest_is_divided_and_evenly() {
+        let key = |number: u32| [&b"table"[..], &number.to_be_bytes()].concat();
+        let points = |position, last| {
+            let points = interpolate(&key(0), &key(position), &key(last), 3);
+            Vec::from_iter(points.iter().map(|point| u32::from_be_bytes(point[5..9].try_into().unwrap())))
+        };
+        assert_eq!(points(4000, 604_000), [204_000, 404_000]);
+        assert_eq!(points(4000, 28_000), [16_000]);
+        for (position, last) in [(4000, 20_000), (4000, 4000), (4000, 3000), (0, 9000)] {
+            assert_eq!(points(position, last), [0; 0]);
+        }
+    }
+}

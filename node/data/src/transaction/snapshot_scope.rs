@@ -1,0 +1,107 @@
+//! Chooses the replica sets that a read snapshot freezes (rule 17, global read snapshots).
+//!
+//! A statement with a snapshot of its own needs the sets of its plan. A block needs every set that holds any table. A
+//! choice that proves too narrow is no error: the reads are then validated, and may conflict with writers.
+
+use std::sync::atomic::Ordering;
+
+use quorate_levels::Feature;
+use quorate_sql::catalog::Table;
+use quorate_sql::error::Error;
+use quorate_sql::storage::Placement;
+use quorate_txn::coordinator::View;
+use quorate_txn::protocol::SetId;
+
+use super::SessionTransaction;
+use crate::database::state::Access;
+use crate::store::catalog::{CatalogSnapshot, VersionRow};
+
+/// The replica sets that the running statement can read.
+#[derive(Default)]
+pub(super) struct StatementScope {
+    /// Its snapshot serves no later statement.
+    has_own_snapshot: bool,
+    /// See [`quorate_sql::storage::Transaction::only_planned_tables`].
+    pub(super) is_complete: bool,
+    sets: Sets,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Sets {
+    /// Only duplicated rows, if any.
+    #[default]
+    Any,
+    One(SetId),
+    Several,
+}
+
+impl StatementScope {
+    pub(super) fn new(has_own_snapshot: bool) -> StatementScope {
+        StatementScope { has_own_snapshot, ..StatementScope::default() }
+    }
+
+    pub(super) fn add(&mut self, table: &Table, known: &CatalogSnapshot) {
+        self.sets = match (Placement::of_all(table), self.sets) {
+            // Partitions and children are opened while the statement runs.
+            _ if table.is_partitioned() || table.has_children() => Sets::Several,
+            (placement, sets) if placement == Placement::Duplicate || !table.has_storage() => sets,
+            (Placement::Slot(slot), Sets::Any) => Sets::One(known.map.owner(slot)),
+            (Placement::Slot(slot), Sets::One(set)) if known.map.owner(slot) == set => Sets::One(set),
+            _ => Sets::Several,
+        };
+    }
+
+    fn only_set(&self) -> Option<SetId> {
+        if let Sets::One(set) = self.sets {
+            Some(set).filter(|_| self.has_own_snapshot && self.is_complete)
+        } else {
+            None
+        }
+    }
+}
+
+impl SessionTransaction {
+    /// Gives the read view, or else the transaction, a read snapshot. Without one, reads are validated.
+    /// `is_wide` means that the next read scans several sets.
+    pub(super) async fn take_read_snapshot(&mut self, in_view: bool, is_wide: bool) -> Result<(), Error> {
+        if !in_view && !self.txn.may_take_cut() {
+            return Ok(());
+        }
+        let mut holder = self.txn.view();
+        if is_wide || self.take_partial_cut(&mut holder).await?.is_none() {
+            holder = self.txn.view();
+            holder.take_cut(&self.known.map.participants()).await.map_err(self.fail())?;
+        }
+        let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
+        self.txn.share_cut(view, &holder);
+        Ok(())
+    }
+
+    /// Whether `holder` has got a partial cut. `None` if a cut through all sets is needed.
+    async fn take_partial_cut(&mut self, holder: &mut View) -> Result<Option<bool>, Error> {
+        let known = self.known.clone();
+        let is_settled =
+            known.map.closed.is_empty() && known.map.members.values().all(|set| !set.strays && !set.filling);
+        if self.database.feature_level() < Feature::PartialSnapshots.level()
+            || known.map.members.len() == 1
+            || !is_settled
+            || self.access != Access::Open
+            || self.altered.is_some()
+        {
+            return Ok(None);
+        }
+        // The statement compares the catalog rows of its tables at the snapshot anyway.
+        if let Some(set) = self.scope.only_set() {
+            return holder.take_partial_cut(&[set]).await.map(Some).map_err(self.fail());
+        }
+        // Otherwise the block's own new tables would be hashed.
+        let has_homes = self.database.has_auto_placement.load(Ordering::Relaxed);
+        let Some(sets) = has_homes.then(|| known.occupied_sets()).flatten() else { return Ok(None) };
+        if !holder.take_partial_cut(sets).await.map_err(self.fail())? {
+            return Ok(Some(false));
+        }
+        // A newer catalog may have tables in other sets.
+        let mut rows = self.txn.get_in(holder, sets[0], &[VersionRow::key()]).await.map_err(self.fail())?;
+        Ok((VersionRow::decode(rows.pop().flatten())? == known.version).then_some(true))
+    }
+}
