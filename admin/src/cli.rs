@@ -130,6 +130,9 @@ pub enum Command {
         /// Finalize the upgrade once every instance runs the new version. Older versions are refused afterwards.
         #[arg(long)]
         finalize: bool,
+        /// Also set the placement of new databases. A new grid has auto, and an upgraded one keeps hash until then.
+        #[arg(long, value_name = "MODE", requires = "finalize", value_parser = ["hash", "auto"])]
+        placement: Option<String>,
     },
     /// Show role, term, log position and lag of each management instance.
     ///
@@ -335,7 +338,8 @@ pub enum Command {
         /// Default isolation level of its sessions. Default: serializable. Most applications expect readCommitted.
         #[arg(long, value_name = "LEVEL", conflicts_with = "instance", value_parser = ["serializable", "repeatableRead", "readCommitted"])]
         isolation: Option<String>,
-        /// Where new tables start: hash spreads their rows, and auto keeps them in one replica set. Default: hash.
+        /// Where new tables start: hash spreads their rows, and auto keeps them in one replica set.
+        /// Default: hash with --replica-sets, and otherwise the grid's default.
         #[arg(long, value_name = "MODE", conflicts_with = "instance", value_parser = ["hash", "auto"])]
         placement: Option<String>,
         /// Retry a failed creation on this instance only: HOST[.INSTANCE].
@@ -564,7 +568,7 @@ impl Command {
         use ModelCommand::{HostList, InstallationList, InstanceList, ModelCompare, ModelList};
 
         match self {
-            Self::GridUpgrade { finalize } => !finalize,
+            Self::GridUpgrade { finalize, .. } => !finalize,
             Self::GridBalance { start, pause, cancel, bandwidth, .. } => {
                 !(*start || *pause || *cancel || bandwidth.is_some())
             }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use quorate_proto::admin::AdminClient;
+use quorate_proto::admin::{AdminClient, Stale};
 use quorate_proto::{ANSWER_BYTES_MAX, DEFAULT_PEER_PORT, DEFAULT_SQL_PORT, NEEDS_CERTIFICATE, Refused};
 use quorate_tls::Stream;
 use serde::Serialize;
@@ -181,7 +181,31 @@ impl Grid {
         limit: Duration,
         request: impl AsyncFn(AdminClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
-        let mut reasons = Vec::new();
+        self.call_for(kind, limit, |_| true, request).await
+    }
+
+    /// Asks a question that an instance answers even if it is cut off from the others. Such a `stale` answer is given
+    /// only if no instance has a current one.
+    ///
+    /// # Errors
+    /// As [`Grid::call`].
+    pub async fn ask<T: Serialize + DeserializeOwned>(
+        &self,
+        limit: Duration,
+        stale: fn(&T) -> &Option<Stale>,
+        request: impl AsyncFn(AdminClient<Channel>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Failure> {
+        self.call_for(Kind::Question, limit, |reply| stale(reply).is_none(), request).await
+    }
+
+    async fn call_for<T: Serialize + DeserializeOwned>(
+        &self,
+        kind: Kind,
+        limit: Duration,
+        is_current: impl Fn(&T) -> bool,
+        request: impl AsyncFn(AdminClient<Channel>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Failure> {
+        let (mut reasons, mut first_stale) = (Vec::new(), None);
         let mut advice = None;
         // The advice of somebody who answered counts more.
         let (mut elsewhere, mut unwelcome) = (None, None);
@@ -211,9 +235,16 @@ impl Grid {
                 }
             };
             let status = match tokio::time::timeout(limit, request(client)).await {
-                Ok(Ok(response)) if self.exact => return Ok(response.into_inner()),
                 Ok(Ok(response)) => {
-                    return plain::answer(response.into_inner()).map_err(|error| Failure::Other(error.to_string()));
+                    let mut reply = response.into_inner();
+                    if !self.exact {
+                        reply = plain::answer(reply).map_err(|error| Failure::Other(error.to_string()))?;
+                    }
+                    if is_current(&reply) {
+                        return Ok(reply);
+                    }
+                    first_stale.get_or_insert(reply);
+                    continue;
                 }
                 Ok(Err(status)) => status,
                 Err(_) => Status::new(Code::DeadlineExceeded, format!("no answer within {} s", limit.as_secs())),
@@ -253,6 +284,9 @@ impl Grid {
                 (_, false, Kind::Change) => return Err(Failure::Refused(unknown(address, &refused.text))),
                 _ => return Err(Failure::Refused(refused)),
             }
+        }
+        if let Some(reply) = first_stale {
+            return Ok(reply);
         }
         if let Some(text) = unwelcome.filter(|_| advice.is_none()) {
             let hint = "Authenticate with --certificates DIRECTORY; if it has only ca.crt, also pass --user and set \

@@ -104,7 +104,10 @@ impl Session {
             Command::GridRevoke { key } => self.grid_revoke(key).await,
             Command::GridDisplay => self.grid_display().await,
             Command::GridEvents { last } => self.grid_events(*last).await,
-            Command::GridUpgrade { finalize } => self.grid_upgrade(*finalize).await,
+            Command::GridUpgrade { finalize, placement } => {
+                let auto_placement = placement.as_ref().map(|mode| mode == "auto");
+                self.grid_upgrade(pb::GridUpgradeRequest { finalize: *finalize, auto_placement }).await
+            }
             Command::MgmtStatus => self.mgmt_status(false).await,
             Command::MgmtExamine => self.mgmt_status(true).await,
             Command::MgmtActiveSwitch { instance } => self.mgmt_change(Change::Switch, instance.as_deref()).await,
@@ -161,6 +164,7 @@ impl Session {
                     instance: instance.clone(),
                     isolation: isolation.clone(),
                     auto_placement: placement.as_deref() == Some("auto"),
+                    hash_placement: placement.as_deref() == Some("hash"),
                 };
                 let send = async |mut client: pb::AdminClient<_>| client.db_create(request.clone()).await;
                 let words = ["creation started", "already exists"];
@@ -306,7 +310,7 @@ impl Session {
 
     async fn display(&self) -> Result<pb::GridDisplayReply, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
-        self.grid.call(Kind::Question, LIMIT, send).await
+        self.grid.ask(LIMIT, |reply: &pb::GridDisplayReply| &reply.stale, send).await
     }
 
     async fn grid_display(&self) -> Result<Exit, Failure> {
@@ -320,7 +324,7 @@ impl Session {
 
     async fn grid_events(&self, last: u32) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_events(pb::GridEventsRequest { last }).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.ask(LIMIT, |reply: &pb::GridEventsReply| &reply.stale, send).await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
             stale + &render::events(&reply, self.zone)
@@ -328,14 +332,15 @@ impl Session {
         Ok(if reply.stale.is_some() { Exit::Unreachable } else { Exit::Done })
     }
 
-    async fn grid_upgrade(&self, finalize: bool) -> Result<Exit, Failure> {
-        let send =
-            async |mut client: pb::AdminClient<_>| client.grid_upgrade(pb::GridUpgradeRequest { finalize }).await;
+    async fn grid_upgrade(&self, request: pb::GridUpgradeRequest) -> Result<Exit, Failure> {
+        let send = async |mut client: pb::AdminClient<_>| client.grid_upgrade(request).await;
         // Also a question where it changes something: what is finalised already stays so.
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.ask(LIMIT, |reply: &pb::GridUpgradeReply| &reply.stale, send).await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
-            stale + &render::upgrade(&reply)
+            let word = if reply.auto_placement { "auto" } else { "hash" };
+            let placement = request.auto_placement.map(|_| format!("New databases get PLACEMENT {word}\n"));
+            stale + &render::upgrade(&reply) + &placement.unwrap_or_default()
         })?;
         Ok(if reply.stale.is_some() { Exit::Unreachable } else { Exit::Done })
     }
@@ -414,7 +419,7 @@ impl Session {
     async fn db_list(&self) -> Result<Exit, Failure> {
         let request = pb::DbStatusRequest { database: None };
         let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.ask(LIMIT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
             stale + &render::list(&reply.databases)
@@ -425,7 +430,7 @@ impl Session {
     async fn db_status(&self, database: Option<&str>, sections: SectionArgs) -> Result<Exit, Failure> {
         let request = pb::DbStatusRequest { database: database.map(str::to_owned) };
         let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.ask(LIMIT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
         let sections = sections.resolved();
         let mut parts: Vec<String> = Vec::new();
         parts.extend(reply.stale.as_ref().map(|stale| render::stale(stale, self.zone)));

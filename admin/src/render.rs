@@ -352,7 +352,7 @@ pub fn stale(stale: &pb::Stale, zone: Zone) -> String {
     let why = if stale.reason.is_empty() { String::new() } else { format!(": {}", stale.reason) };
     format!(
         "STALE: no majority of the management instances answers{why}\n  This is the last recorded state, from {}; only \
-         the status `down` is current, as seen by this instance\n",
+         the status `down` is current, as seen by this instance\n  It may itself be cut off: ask the other instances with --at before you act\n",
         zone.ctime(stale.known_ms),
     )
 }

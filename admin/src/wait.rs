@@ -90,8 +90,8 @@ impl Goal {
 /// The newest status; `None` when only a stale one is to be had.
 async fn look(grid: &Grid, database: &str) -> Result<Option<pb::DatabaseStatus>, Failure> {
     let request = pb::DbStatusRequest { database: Some(database.to_owned()) };
-    let reply =
-        grid.call(Kind::Question, LOOK_LIMIT, async |mut client| client.db_status(request.clone()).await).await?;
+    let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
+    let reply = grid.ask(LOOK_LIMIT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
     if reply.stale.is_some() {
         return Ok(None);
     }

@@ -166,7 +166,8 @@ fn without_a_majority_the_last_state_is_marked_stale() {
     assert!(
         ended.out.starts_with(
             "STALE: no majority of the management instances answers: host2 and host3 do not answer\n  \
-             This is the last recorded state, from Thu Feb 22 07:37:25 PST 2018; only the status `down` is current, as seen by this instance\n"
+             This is the last recorded state, from Thu Feb 22 07:37:25 PST 2018; only the status `down` is current, as seen by this instance\n  \
+             It may itself be cut off: ask the other instances with --at before you act\n"
         ),
         "{ended:?}"
     );

@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
 use quorate_data::{BuiltinDatabase, Database, Elements, RoleCache, Router, SharedState, builtin_databases};
 use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
@@ -69,6 +71,8 @@ struct State {
     informed: bool,
     /// The instance ends: there are no databases any more.
     closed: bool,
+    /// No replica set of any open database can be reached.
+    is_cut_off: bool,
 }
 
 struct Known {
@@ -255,6 +259,40 @@ impl KnownDatabases {
         unloaded.chain(&gone).for_each(|name| self.disconnect(name));
     }
 
+    /// Whether no replica set of any open database can be reached from here.
+    pub fn is_cut_off(&self) -> bool {
+        self.state.read().is_cut_off
+    }
+
+    /// Keeps [`Self::is_cut_off`] up to date. Never returns.
+    pub async fn watch_reach(self: Arc<Self>) {
+        loop {
+            quorate_raft::beat(if self.is_cut_off() { quorate_raft::CALM / 6 } else { 2 * quorate_raft::CALM }).await;
+            let routers: Vec<Arc<Router>> = {
+                let state = self.state.read();
+                state
+                    .by_name
+                    .values()
+                    .filter(|it| it.open)
+                    .filter_map(|it| state.routers.get(&it.number))
+                    .cloned()
+                    .collect()
+            };
+            let mut answers: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
+            let mut is_cut_off = !routers.is_empty();
+            while is_cut_off && let Some(is_reached) = answers.next().await {
+                is_cut_off = !is_reached;
+            }
+            if is_cut_off != self.is_cut_off() {
+                self.state.write().is_cut_off = is_cut_off;
+                match is_cut_off {
+                    true => tracing::warn!("no replica set can be reached, so new sessions are refused"),
+                    false => tracing::info!("a replica set can be reached again"),
+                }
+            }
+        }
+    }
+
     /// The grid's roles.
     pub fn known_roles(&self) -> Arc<RoleCache> {
         self.state.read().shared.roles.clone()
@@ -370,6 +408,16 @@ impl Databases for KnownDatabases {
     fn roles(&self) -> Result<Arc<quorate_sql::catalog::Roles>, Error> {
         let state = self.state.read();
         state.admit().map(|()| state.shared.roles.get())
+    }
+
+    fn admit_client(&self, database: &str) -> Result<(), Error> {
+        let state = self.state.read();
+        // A built-in database needs no replica set, and lets an operator drop or create others.
+        if !state.is_cut_off || state.listed.iter().any(|info| info.name == database && info.is_builtin) {
+            return Ok(());
+        }
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "this instance cannot reach a majority of any replica set")
+            .with_hint("Connect to another instance. quorate-admin dbStatus shows which instances are down."))
     }
 
     fn gateway_number(&self) -> u32 {

@@ -24,6 +24,7 @@ use crate::metrics::{self, Metric};
 pub(super) struct Observed {
     pub running: watch::Receiver<Option<Arc<Running>>>,
     pub gateway: Arc<Gateway>,
+    pub databases: Arc<super::databases::KnownDatabases>,
     pub directory: Arc<DataDirectory>,
     pub credentials: Option<Arc<Credentials>>,
     pub scratch: Arc<quorate_sql::scratch::Scratch>,
@@ -71,7 +72,7 @@ pub(super) fn processor_seconds() -> Option<f64> {
 }
 
 impl Observed {
-    /// Ready is an instance that is in a grid, does not drain, and whose elements of loaded databases have caught up and know their leaders: it takes
+    /// Ready is an instance that is in a grid, does not drain, and whose elements of loaded databases have caught up and hear their leaders: it takes
     /// clients, and the next instance can be stopped.
     pub(super) fn why_not_ready(&self) -> Option<String> {
         let Some(running) = self.running.borrow().clone() else {
@@ -83,21 +84,24 @@ impl Observed {
         if running.stop.drained.is_cancelled() {
             return Some("it is draining".to_owned());
         }
+        if running.peers.is_impaired() {
+            return Some("large packets between it and most other instances are lost".to_owned());
+        }
         let reports = running.elements.reports();
-        orders.elements.iter().filter(|order| matches!(order.goal, Goal::Open | Goal::Loaded)).find_map(|order| {
-            let status = reports.iter().find(|report| report.element == order.element).map(|report| report.status);
-            let group = running.elements.serving(order.database, order.set).and_then(|element| element.group());
-            let why = match status {
-                Some(Status::Loaded | Status::Opened)
-                    if group.as_ref().is_none_or(|group| group.leader_hint().is_some()) =>
-                {
-                    return None;
-                }
-                Some(Status::Loaded | Status::Opened) => "without a leader",
-                other => other.map_or("not created yet", Status::word),
-            };
-            Some(format!("element {} of database {} is {why}", order.element, order.database_name))
-        })
+        let of_element =
+            orders.elements.iter().filter(|order| matches!(order.goal, Goal::Open | Goal::Loaded)).find_map(|order| {
+                let status = reports.iter().find(|report| report.element == order.element).map(|report| report.status);
+                let group = running.elements.serving(order.database, order.set).and_then(|element| element.group());
+                let why = match status {
+                    Some(Status::Loaded | Status::Opened) if group.as_ref().is_none_or(|group| group.is_in_touch()) => {
+                        return None;
+                    }
+                    Some(Status::Loaded | Status::Opened) => "without a leader",
+                    other => other.map_or("not created yet", Status::word),
+                };
+                Some(format!("element {} of database {} is {why}", order.element, order.database_name))
+            });
+        of_element.or_else(|| self.databases.is_cut_off().then(|| "it cannot reach any replica set".to_owned()))
     }
 
     /// Answers only if consensus gets something done, and after it has read from each store.

@@ -297,6 +297,7 @@ impl Instance {
         let observed = metrics::Observed {
             running: self.running.subscribe(),
             gateway: gateway.clone(),
+            databases: self.databases.clone(),
             scratch,
             directory: self.directory.clone(),
             credentials: self.credentials.clone(),
@@ -435,6 +436,7 @@ impl Instance {
             supervisor: self.config.supervision.reached_at().map(ToString::to_string),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
+        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.databases.clone().watch_reach()));
         let distributor = Arc::new(Distributor::default());
         let distributing = distributor.clone().run(seat.clone(), self.databases.clone(), self.config.outcome_retention);
         let distributing = self.stop.now.clone().run_until_cancelled_owned(distributing);

@@ -160,6 +160,12 @@ pub struct Report {
     /// A write of its log or of its orders has been waiting for [`DISK_MAX`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
+    /// The instances with which it loses large packets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lossy_peers: Vec<InstanceNumber>,
+    /// It keeps stalling for longer than the election timeout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_starved: bool,
     /// What has become of moves in the sets that it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<Outcome>,
@@ -331,6 +337,8 @@ impl Agent {
             certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.notes()).collect(),
             moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
+            lossy_peers: Vec::from_iter(self.peers.lossy()),
+            is_starved: self.seat.surroundings.raft.is_starved(),
             supervisor: self.supervisor.clone(),
         };
         self.seat.surroundings.raft.set_unfit(report.disk_hangs || report.elements.is_short_of_room);
@@ -343,7 +351,13 @@ impl Agent {
             });
         }
         let message = Bytes::from(serde_json::to_vec(&report).expect("a report has no unserialisable parts"));
-        let answer = self.peers.call(to, Class::Bulk, SERVICE, message);
+        // Without any connection it must count as down, so only a lossy one is bypassed.
+        let answer = async {
+            match self.peers.is_lossy(to) {
+                true => self.peers.call_around(to, SERVICE, message).await,
+                false => self.peers.call(to, Class::Bulk, SERVICE, message).await,
+            }
+        };
         let bytes = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?.ok()?;
         serde_json::from_slice(&bytes).ok()
     }

@@ -52,7 +52,12 @@ pub fn view(
     let up = model.instances.values().filter(|instance| instance.up && !unreachable.contains_key(&instance.number));
     let heard_sequence =
         up.map(|instance| heard.get(&instance.number).map_or(0, |heard| heard.report.known_sequence)).min();
+    let recent = || heard.iter().filter(|(_, heard)| heard.at.elapsed() < SILENCE_MAX);
     LiveView {
+        lossy_links: recent()
+            .flat_map(|(own, heard)| heard.report.lossy_peers.iter().map(move |peer| (*own.min(peer), *own.max(peer))))
+            .collect(),
+        starved: recent().filter(|(_, heard)| heard.report.is_starved).map(|(instance, _)| *instance).collect(),
         now_ms: now_ms(),
         active: None,
         unreachable,
@@ -77,10 +82,6 @@ pub fn view(
             .filter(|heard| heard.at.elapsed() < SILENCE_MAX)
             .flat_map(|heard| heard.report.outrun.clone())
             .collect(),
-        hanging_disks: heard
-            .iter()
-            .filter(|(_, heard)| heard.report.disk_hangs && heard.at.elapsed() < SILENCE_MAX)
-            .map(|(instance, _)| *instance)
-            .collect(),
+        hanging_disks: recent().filter(|(_, heard)| heard.report.disk_hangs).map(|(instance, _)| *instance).collect(),
     }
 }

@@ -147,6 +147,14 @@ pub trait Databases: Send + Sync {
     fn gateway_number(&self) -> u32 {
         0
     }
+
+    /// Called before authentication, where libpq takes 57P03 as a reason to try its next host.
+    ///
+    /// # Errors
+    /// 57P03 while this instance could serve no database.
+    fn admit_client(&self, _database: &str) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// What the clients of ended sessions hear.
@@ -383,6 +391,7 @@ impl Gateway {
             match startup::open(opening, self.config.credentials.is_some()).await? {
                 Opening::Session(parameters) => {
                     opening.admit_channel(&self.config)?;
+                    self.databases.admit_client(&parameters.database)?;
                     let roles = self.databases.roles()?;
                     let proved = opening.authenticate(&parameters.user, &roles, &self.config, &self.failures).await?;
                     return Ok(Some((parameters, proved)));

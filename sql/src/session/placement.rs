@@ -1,4 +1,4 @@
-//! Runs the placement advisor, and follows its advice in a database that has `quorate.placement_moves`.
+//! Runs the placement advisor, and follows its advice in a database with `PLACEMENT auto`.
 //!
 //! Time is divided into periods. A table moves only if the database was busy in two successive ones, and the advisor
 //! has proposed the same changes for its group after both. The state is in memory: another instance starts afresh.
@@ -105,6 +105,8 @@ impl Session {
     /// `None` while automatic moves are off.
     async fn move_policy(&mut self) -> Option<Policy> {
         let mut defaults = self.remembered.coordination.defaults("").await;
+        // Settings that could not be read may pause the moves.
+        self.database.gateways().board().defaults().read_at?;
         defaults.retain(|(name, _)| name.starts_with("quorate.placement_moves"));
         let settings = Settings::of_user(&self.identity.user, true, &defaults).ok()?;
         let number = |name| settings.get(name)?.parse::<u32>().ok();

@@ -23,6 +23,11 @@ async fn t21_an_isolated_instance_neither_serves_nor_holds_the_others_up() {
     let isolated = grid.leader(1).await;
     let other = isolated % 3 + 1;
     for (round, link) in [(1, Link::Silent), (2, Link::Refused)] {
+        // New sessions are soon refused there.
+        let (mut reader, mut writer) = (grid.session(isolated), grid.session(isolated));
+        for session in [&mut reader, &mut writer] {
+            session.batch("SELECT 1").await.unwrap();
+        }
         let stalls = Stalls::watch();
         grid.link_all(isolated, link);
         let start = Instant::now();
@@ -34,7 +39,6 @@ async fn t21_an_isolated_instance_neither_serves_nor_holds_the_others_up() {
         let waited = start.elapsed();
         assert!(waited < Duration::from_secs(5) + stalls.total(), "the majority stood still for {waited:?}");
         // Cut off, it must neither answer from what it had, since the value has changed meanwhile, nor say that it has changed anything.
-        let (mut reader, mut writer) = (grid.session(isolated), grid.session(isolated));
         let both = async {
             tokio::join!(
                 reader.number("SELECT v FROM t WHERE id = 1"),

@@ -36,6 +36,7 @@ mod formats;
 mod generated;
 mod greed;
 mod growth;
+mod half_broken;
 mod host;
 mod in_doubt;
 mod integrity;

@@ -2,13 +2,13 @@
 //! has the statements, and `sql/tests/integrity/races.rs` the moves that are killed.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_proto::admin::DbDistributeReply;
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Gateways, Session};
-use quorate_tests::wait::eventually;
+use quorate_tests::wait::{Stalls, eventually};
 
 use crate::distribution::{ALL_KINDS, contents};
 use crate::losses::last_resort;
@@ -107,7 +107,20 @@ async fn slot_moves_copies_and_restores_carry_a_home_and_the_option() {
     for sql in ["copy TEMPLATE restored", "hashed TEMPLATE restored PLACEMENT hash", "plain"] {
         session.batch(&format!("CREATE DATABASE {sql}")).await.unwrap();
     }
-    assert_eq!(session_in("plain").value("SHOW quorate.placement").await.unwrap(), "hash");
+    grid.admin().must("dbCreate usual").await;
+    grid.admin().must("dbCreate counted --replica-sets 1").await;
+    assert!(grid.admin().must("gridUpgrade -finalize -placement hash").await.ends_with("get PLACEMENT hash\n"));
+    grid.admin().must("dbCreate later").await;
+    session.batch("CREATE DATABASE last").await.unwrap();
+    for database in ["usual", "counted", "later"] {
+        grid.admin().must(&format!("dbLoad {database} -wait")).await;
+        grid.admin().must(&format!("dbOpen {database} -wait")).await;
+    }
+    for (database, option) in
+        [("plain", "auto"), ("usual", "auto"), ("counted", "hash"), ("later", "hash"), ("last", "hash")]
+    {
+        assert_eq!(session_in(database).value("SHOW quorate.placement").await.unwrap(), option, "{database}");
+    }
     for (database, option) in [("restored", "auto"), ("copy", "auto"), ("hashed", "hash")] {
         let query = "SELECT concat_ws(' ', current_setting('quorate.placement'), (SELECT count(*) FROM heap), \
             (SELECT id FROM parent WHERE email = '77@x'), string_agg(distribution, ' ' ORDER BY tablename)) \
@@ -238,6 +251,100 @@ async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_o
     grid.finish().await;
 }
 
+/// Without a snapshot, the second count would fail with 40001.
+async fn reads_one_snapshot(grid: &Grid, gateway: usize, mode: &str, table: &str) {
+    let (mut reader, count) = (grid.session(gateway), format!("SELECT count(*) FROM {table}"));
+    reader.batch(&format!("BEGIN {mode}")).await.unwrap();
+    let before = reader.number(&count).await.unwrap();
+    grid.session(gateway).batch("INSERT INTO near VALUES (0); INSERT INTO far VALUES (0)").await.unwrap();
+    assert_eq!(reader.number(&count).await.unwrap(), before, "{mode}");
+    assert_eq!(reader.number("SELECT count(*) FROM far JOIN copied USING (n)").await.unwrap(), before, "{mode}");
+    reader.batch("COMMIT").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_needs_only_the_sets_that_it_can_read() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let [home, second, third] = [grid.leader(1).await, grid.leader(2).await, grid.leader(3).await];
+    let mut session = grid.session(home);
+    session.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    let schema = "CREATE TABLE near (n int); CREATE TABLE far (n int) DISTRIBUTE BY HOME (1);
+        CREATE TABLE copied (n int) DUPLICATE; INSERT INTO copied VALUES (0);
+        CREATE TABLE wide (id int PRIMARY KEY, n int); INSERT INTO wide SELECT generate_series(1, 6000), 0";
+    session.batch(schema).await.unwrap();
+    grid.kill(third);
+    for mode in ["READ ONLY", "ISOLATION LEVEL REPEATABLE READ"] {
+        reads_one_snapshot(&grid, home, mode, "near").await;
+    }
+
+    // A result of over 4 MiB needs a snapshot, but only of its own table's set.
+    grid.kill(second);
+    let begin = session.client().await.unwrap().build_transaction();
+    let cursor = begin.isolation_level(tokio_postgres::IsolationLevel::ReadCommitted).start().await.unwrap();
+    let portal = cursor.bind("SELECT n, repeat('x', 1000) FROM wide", &[]).await.unwrap();
+    assert_eq!(cursor.query_portal(&portal, 1).await.unwrap().len(), 1);
+    grid.session(home).batch("UPDATE wide SET n = 1").await.unwrap();
+    let rest = cursor.query_portal(&portal, 0).await.unwrap();
+    assert_eq!((rest.len(), rest.iter().map(|row| row.get::<_, i32>(0)).sum::<i32>()), (5999, 0));
+    cursor.commit().await.unwrap();
+    [second, third].into_iter().for_each(|number| grid.restart(number));
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn placed_indexes_ask_one_set_and_a_long_scan_at_home_keeps_its_order() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let schema = "CREATE TABLE post (id int PRIMARY KEY, author int, created int); CREATE INDEX mine ON post (author, created);
+        CREATE INDEX newest ON post (created); INSERT INTO post SELECT i, i % 50, i FROM generate_series(1, 900) i;
+        CREATE TABLE long (id int PRIMARY KEY) DISTRIBUTE BY HOME (0); INSERT INTO long SELECT generate_series(1, 50000)";
+    session.batch(schema).await.unwrap();
+    for (index, clause, query) in [
+        ("mine", "HASH (author)", "SELECT max(created) FROM post WHERE author = 0"),
+        ("newest", "HOME (7)", "SELECT max(created) FROM post"),
+    ] {
+        let mut requests = Vec::new();
+        for clause in ["DEFAULT", clause] {
+            session.batch(&format!("ALTER INDEX {index} DISTRIBUTE BY {clause}")).await.unwrap();
+            session.batch("SELECT pg_stat_statements_reset()").await.unwrap();
+            assert_eq!(session.number(query).await.unwrap(), 900);
+            let counted = "SELECT requests FROM pg_stat_statements WHERE query LIKE 'SELECT max%'";
+            requests.push(session.number(counted).await.unwrap());
+        }
+        assert!(requests[0] >= 3 && requests[1] == 1, "{index}: {requests:?}");
+    }
+    grid.admin().must("dbDistribute demo --replica-sets 2 -apply").await;
+    assert_eq!(session.number("SELECT count(*) FROM post WHERE author = 7").await.unwrap(), 18);
+
+    let ids = session.rows("SELECT id FROM long ORDER BY id").await.unwrap();
+    assert!(ids.into_iter().eq((1..=50_000).map(|id| vec![Some(id.to_string())])));
+    assert_eq!(session.number("SELECT sum(id) FROM long WHERE id % 2 = 0").await.unwrap(), 25_000 * 25_001);
+    grid.finish().await;
+}
+
+/// Such a gateway does not read the catalog again while lock responses show that the set's system rows are unchanged.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_without_an_element_needs_one_request_for_a_write_and_notices_ddl() {
+    let grid =
+        Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 1, ..Options::default() })
+            .await;
+    let holder = grid.leader(1).await;
+    let (mut admin, mut session) = (grid.session(holder), grid.session(3 - holder));
+    admin.batch("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await.unwrap();
+    let block = "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET n = n + 1 WHERE id = 1; COMMIT";
+    session.batch(block).await.unwrap();
+    admin.batch("SELECT pg_stat_statements_reset()").await.unwrap();
+    for _ in 0..20 {
+        session.batch(block).await.unwrap();
+    }
+    let requests = admin.number("SELECT requests FROM pg_stat_statements WHERE query LIKE 'UPDATE t%'").await.unwrap();
+    assert!((20..30).contains(&requests), "{requests}");
+    admin.batch("ALTER TABLE t ADD CHECK (n <= 21)").await.unwrap();
+    assert_eq!(session.refused(block).await, "23514");
+    grid.finish().await;
+}
+
 const PLACED: &str = "SELECT string_agg(distribution, ', ' ORDER BY tablename) FROM quorate_tables";
 const MOVES_OF_SALE: &str = "SELECT count(*) FROM pg_stat_progress_create_index WHERE relid = 'sale'::regclass";
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -251,12 +358,23 @@ async fn becomes(grid: &Grid, query: &str, wanted: &str) {
     .await;
 }
 
-/// Runs `operate` beside clients that never retry, and whose tables the advisor wants to spread.
-async fn beside_busy_shops(operate: impl AsyncFnOnce(&Grid, &mut Session)) {
+async fn is_logged(grid: &Grid, words: &[&str]) {
+    eventually(words[0], PATIENCE, async || {
+        let logs = (1..=grid.size()).map(|number| grid.log_text(number)).collect::<String>();
+        anyhow::ensure!(logs.lines().any(|line| words.iter().all(|word| line.contains(word))));
+        Ok(())
+    })
+    .await;
+}
+
+/// Runs `operate` beside clients that never retry, and whose tables the advisor wants to spread. If `is_timed`, none of
+/// their transactions may take a second.
+async fn beside_busy_shops(is_timed: bool, operate: impl AsyncFnOnce(&Grid, &mut Session)) {
     let grid = Grid::start_with(Options { instances: 3, managers: Some(1), k: 1, ..Options::default() }).await;
     let mut admin = grid.session(1);
     admin.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
     let schema = "ALTER DATABASE demo SET default_transaction_isolation = 'read committed';
+        ALTER DATABASE demo SET quorate.placement_moves = off;
         ALTER DATABASE demo SET quorate.placement_moves_period = 1;
         ALTER DATABASE demo SET quorate.placement_moves_rate = 1;
         CREATE TABLE shop (id int PRIMARY KEY, sales int); INSERT INTO shop SELECT generate_series(1, 600), 0;
@@ -264,7 +382,7 @@ async fn beside_busy_shops(operate: impl AsyncFnOnce(&Grid, &mut Session)) {
         INSERT INTO sale SELECT 1 + i % 600, -i FROM generate_series(1, 20000) i;
         CREATE TABLE pinned (id int PRIMARY KEY) DISTRIBUTE BY HOME (0)";
     admin.batch(schema).await.unwrap();
-    let (sales, is_done) = (Cell::new(0), Cell::new(false));
+    let (sales, is_done, stalls) = (Cell::new(0), Cell::new(false), Stalls::watch());
     let client = async |gateway: usize| {
         let mut session = grid.session(gateway);
         while !is_done.get() {
@@ -274,7 +392,10 @@ async fn beside_busy_shops(operate: impl AsyncFnOnce(&Grid, &mut Session)) {
                 "BEGIN; UPDATE shop SET sales = sales + 1 WHERE id = {shop}; INSERT INTO sale VALUES ({shop}, {id});
                 SELECT count(*) FROM sale WHERE shop = {shop}; COMMIT"
             );
+            let (began, stalled) = (Instant::now(), stalls.total());
             session.batch(&block).await.unwrap();
+            let pause = began.elapsed().saturating_sub(stalls.total() - stalled);
+            assert!(pause < Duration::from_secs(1) || !is_timed, "a transaction took {pause:?}");
             if id % 8 == 0 {
                 session.batch(&format!("INSERT INTO pinned VALUES ({id})")).await.unwrap();
             }
@@ -292,8 +413,23 @@ async fn beside_busy_shops(operate: impl AsyncFnOnce(&Grid, &mut Session)) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-long runs it"]
+async fn a_busy_database_spreads_by_default_and_no_client_waits_for_a_second() {
+    beside_busy_shops(true, async |grid, admin| {
+        // An open writer makes the first attempt wait for as long as it ever does.
+        let mut writer = grid.session(2);
+        writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
+        admin.batch("ALTER DATABASE demo RESET quorate.placement_moves").await.unwrap();
+        is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+        writer.batch("COMMIT").await.unwrap();
+        becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
 async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
-    beside_busy_shops(async |grid, admin| {
+    beside_busy_shops(false, async |grid, admin| {
         becomes(grid, "SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
         assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
         admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
@@ -307,19 +443,11 @@ async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-long runs it"]
 async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_comments() {
-    beside_busy_shops(async |grid, admin| {
-        let is_logged = async |words: &[&str]| {
-            eventually(words[0], PATIENCE, async || {
-                let logs = (1..=grid.size()).map(|number| grid.log_text(number)).collect::<String>();
-                anyhow::ensure!(logs.lines().any(|line| words.iter().all(|word| line.contains(word))));
-                Ok(())
-            })
-            .await;
-        };
+    beside_busy_shops(false, async |grid, admin| {
         let (mut writer, mut brake) = (grid.session(2), grid.session(3));
         writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
         admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-        is_logged(&["automatic table moves were interrupted", "lock timeout"]).await;
+        is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
         assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
 
         // A serializable block takes no table lock. The move can begin, and its backfill stops at this row.
@@ -332,7 +460,7 @@ async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_com
         brake.batch("ROLLBACK").await.unwrap();
 
         // No attempt to end the move keeps the table's DDL lock while the writer is open.
-        is_logged(&["could not complete a stalled index build", "lock timeout"]).await;
+        is_logged(grid, &["could not complete a stalled index build", "lock timeout"]).await;
         admin.batch("COMMENT ON TABLE sale IS 'sales'").await.unwrap();
         assert_eq!(admin.value(MOVES_OF_SALE).await.unwrap(), "1");
         admin.batch("ALTER DATABASE demo SET quorate.placement_moves = off").await.unwrap();

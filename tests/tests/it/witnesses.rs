@@ -81,7 +81,8 @@ async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_witho
     grid.kill(3);
     grid.restart(2);
     verdict(&grid, "majority").await;
-    assert_eq!(grid.session(1).refused("SELECT count(*) FROM few").await, "58000", "nothing old is served");
+    let refused = grid.session(1).refused("SELECT count(*) FROM few").await;
+    assert!(["58000", "57P03"].contains(&&*refused), "nothing old is served: {refused}");
     grid.restart(3);
     assert_eq!(rows(&grid, "more10").await, 4000);
     grid.settled().await;

@@ -81,6 +81,12 @@ impl Model {
             Command::ReplaceElement { element, message, .. } => self.replace(*element, message, at),
             Command::PreferLeader { element, .. } => self.prefer_leader(*element, at),
             Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
+            Command::DefaultPlacement { is_auto, .. } if *is_auto == self.has_auto_placement => Ok(self.already()),
+            Command::DefaultPlacement { is_auto, .. } => {
+                self.has_auto_placement = *is_auto;
+                let word = if *is_auto { "auto" } else { "hash" };
+                Ok(self.changed(at, format!("new databases get PLACEMENT {word}")))
+            }
             Command::Relocate { instance, to, .. } => self.relocate(*instance, to, at),
             Command::Topology { change, .. } => self.change_topology(change, at),
             Command::Distribute { name, change, .. } => self.distribute(name, change, at),

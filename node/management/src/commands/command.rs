@@ -213,6 +213,13 @@ pub enum Command {
         /// Proposer's time.
         at_ms: Millis,
     },
+    /// Sets [`Model::has_auto_placement`](crate::model::Model::has_auto_placement).
+    DefaultPlacement {
+        /// Whether it is `auto`.
+        is_auto: bool,
+        /// Proposer's time.
+        at_ms: Millis,
+    },
     /// Instances come or go, or an element moves.
     Topology {
         /// The requested operation.
@@ -353,6 +360,7 @@ impl Command {
             | Self::RemoveManager { at_ms, .. }
             | Self::SeatsTaken { at_ms, .. }
             | Self::BeginEra { at_ms, .. }
+            | Self::DefaultPlacement { at_ms, .. }
             | Self::FinalizeUpgrade { at_ms, .. } => *at_ms,
         }
     }
@@ -364,7 +372,9 @@ impl Command {
             Self::FinalizeUpgrade { level, .. } | Self::CreateGrid { level, .. } => *level,
             Self::InstanceUp { start: Some(_), .. } => 2,
             Self::GridBackup { .. } => Feature::ContinuousGridBackups.level(),
-            Self::CreateDatabase { auto_placement: true, .. } => Feature::HomePlacement.level(),
+            Self::CreateDatabase { auto_placement: true, .. } | Self::DefaultPlacement { .. } => {
+                Feature::HomePlacement.level()
+            }
             Self::Databases { .. } => Feature::SqlDatabases.level(),
             Self::Topology { .. }
             | Self::Distribute { .. }

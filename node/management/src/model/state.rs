@@ -210,6 +210,9 @@ pub struct Model {
     /// The feature level at which the grid works; never falls.
     #[serde(default = "first_level", skip_serializing_if = "is_first_level")]
     pub level: FeatureLevel,
+    /// Whether new databases get `PLACEMENT auto`, unless their command names a placement or a number of replica sets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_auto_placement: bool,
     /// Which management group this is the state of.
     #[serde(default, skip_serializing_if = "Generation::is_first")]
     pub era: Generation,
@@ -254,6 +257,7 @@ impl Default for Model {
         Self {
             grid: None,
             level: FIRST_LEVEL,
+            has_auto_placement: false,
             era: Generation::default(),
             seats: None,
             topology: Topology::default(),

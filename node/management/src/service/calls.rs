@@ -99,6 +99,10 @@ impl<P: Port> pb::Admin for AdminService<P> {
                 self.announce(Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() }).await?;
                 info!(level, "upgrade finalized");
             }
+            if let Some(is_auto) = request.get_ref().auto_placement {
+                require("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
+                self.announce(Command::DefaultPlacement { is_auto, at_ms: self.port.now_ms() }).await?;
+            }
             let model = self.port.read().await?;
             upgrade::upgrade_status(&model, &self.port.live()).map_err(PortError::Refused)
         };
@@ -210,7 +214,7 @@ impl<P: Port> pb::Admin for AdminService<P> {
         &self,
         request: Request<pb::DbCreateRequest>,
     ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
-        let pb::DbCreateRequest { database, replica_sets, instance, isolation, auto_placement } =
+        let pb::DbCreateRequest { database, replica_sets, instance, isolation, auto_placement, hash_placement } =
             request.get_ref().clone();
         let isolation = match isolation.as_deref() {
             None | Some("serializable") => None,
@@ -223,7 +227,12 @@ impl<P: Port> pb::Admin for AdminService<P> {
             }
         };
         let command = |at_ms| match &instance {
-            None => Command::CreateDatabase { name: database.clone(), replica_sets, isolation, auto_placement, at_ms },
+            None => {
+                let takes_default = !hash_placement && replica_sets.is_none();
+                let is_default_auto = self.port.last_known().is_some_and(|model| model.has_auto_placement);
+                let auto_placement = auto_placement || (takes_default && is_default_auto);
+                Command::CreateDatabase { name: database.clone(), replica_sets, isolation, auto_placement, at_ms }
+            }
             Some(instance) => Command::CreateElements { name: database.clone(), instance: instance.clone(), at_ms },
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_create(request).await };

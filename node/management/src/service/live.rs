@@ -30,12 +30,24 @@ pub struct LiveView {
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
     /// Instances that answer, and say that their disk does not.
     pub hanging_disks: BTreeSet<InstanceNumber>,
+    /// Pairs of instances between which large packets are lost, the lower number first.
+    pub lossy_links: BTreeSet<(InstanceNumber, InstanceNumber)>,
+    /// Instances that keep stalling for longer than the election timeout.
+    pub starved: BTreeSet<InstanceNumber>,
     /// Copies that lack entries which their witness has not kept.
     pub outrun: BTreeSet<ElementNumber>,
     /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.
     pub failed_epochs: BTreeSet<(DatabaseNumber, InstanceNumber)>,
     /// When the certificates of instances end, and what else these say of them.
     pub certificates: BTreeMap<InstanceNumber, (Millis, Vec<String>)>,
+}
+
+impl LiveView {
+    /// Whether an instance loses large packets with several others, so that its own host is the likely cause.
+    #[must_use]
+    pub fn is_impaired(&self, instance: InstanceNumber) -> bool {
+        self.lossy_links.iter().filter(|(one, other)| [*one, *other].contains(&instance)).count() > 1
+    }
 }
 
 /// An instance that does not answer.

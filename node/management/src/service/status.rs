@@ -28,6 +28,20 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
         warnings.extend((left < NOTICE).then(|| format!("The certificate of {name} {when}. {advice}")));
         warnings.extend(notes.iter().map(|note| format!("{name} {note}")));
     }
+    let name = |instance| model.instances.get(instance).map(Instance::full_name).unwrap_or_default();
+    for (one, other) in live.lossy_links.iter().filter(|link| !live.is_impaired(link.0) && !live.is_impaired(link.1)) {
+        warnings.push(format!(
+            "Large packets are lost between {} and {}. Check the MTU and the firewalls on that path",
+            name(one),
+            name(other)
+        ));
+    }
+    for instance in &live.starved {
+        warnings.push(format!(
+            "{} keeps stalling for longer than the election timeout. Give it more CPU time, or check for swapping",
+            name(instance)
+        ));
+    }
     if model.management().count() == 1 && model.instances.len() > 1 {
         warnings.push(
             "The grid has only one management instance, and cannot be managed while that is down. Add two more: \

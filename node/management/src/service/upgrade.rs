@@ -70,6 +70,7 @@ pub fn upgrade_status(model: &Model, live: &LiveView) -> Result<pb::GridUpgradeR
         verdict,
         next_steps,
         stale: None,
+        auto_placement: model.has_auto_placement,
     })
 }
 

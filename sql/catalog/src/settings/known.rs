@@ -161,9 +161,9 @@ pub(super) static KNOWN: &[Known] = &[
     ),
     known(
         "quorate.placement_moves",
-        "off",
+        "on",
         Kind::Word(&["off", "on", "duplicate"]),
-        "Set for a database with PLACEMENT auto, it makes the placement advisor move tables by itself.",
+        "As a default of a database with PLACEMENT auto, it says whether the placement advisor moves tables.",
     ),
     known(
         "quorate.placement_moves_period",

@@ -85,6 +85,7 @@ impl Model {
         let Definition { name, owner, template, mut options, .. } = definition.clone();
         options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
         options.has_ordered_sequences = self.level >= Feature::OrderedSequences.level();
+        options.has_auto_placement = self.has_auto_placement;
         self.admit_options(definition.has_ordered_sequences, definition.has_auto_placement)?;
         let (mut replica_sets, mut isolation, mut lineage) = (None, definition.isolation, 0);
         if let Some(template) = template {

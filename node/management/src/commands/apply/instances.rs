@@ -36,6 +36,7 @@ impl Model {
         let text = format!("grid {} created with k = {}", grid.name, grid.k);
         next.grid = Some(grid);
         next.level = level;
+        next.has_auto_placement = level >= Feature::HomePlacement.level();
         next.version += 1;
         next.changed(at, text);
         for spec in instances {

@@ -302,7 +302,7 @@ fn what_does_not_answer_is_down_at_once() {
     // Where its process is still there it cannot simply be started.
     view.unreachable.insert(2, Unreachable { reason: SILENT.to_owned(), since_ms: THEN + 700 });
     let status = database_status(&model, "demo", &view).expect("it exists");
-    let advice = "instance host2.instance1 does not answer: if its process hangs, kill and restart it (on host2: quorate start --config FILE)";
+    let advice = "instance host2.instance1 does not answer: check its network; if its process hangs, kill and restart it (on host2: quorate start --config FILE)";
     assert_eq!(status.next_steps, [advice]);
 }
 

@@ -158,6 +158,11 @@ impl DatabaseView<'_> {
                 "recovering from the loss of a replica set, whose slots are not available yet".to_owned(),
             ));
         }
+        if let Some(instance) = self.impaired(seen).next() {
+            let text =
+                format!("all data is available; the network of instance {} loses large packets", instance.full_name());
+            return Some(("DatabaseImpeded", text));
+        }
         if let Some(instance) = self.hanging_disks(seen).next() {
             return Some((
                 "DatabaseImpeded",
@@ -258,6 +263,13 @@ impl DatabaseView<'_> {
         hosting.filter_map(|number| self.model.instances.get(number)).map(Instance::full_name)
     }
 
+    /// Instances with elements of the database whose hosts lose large packets.
+    fn impaired(&self, seen: &[ObservedElement]) -> impl Iterator<Item = &Instance> {
+        self.model.instances.values().filter(|instance| {
+            self.live.is_impaired(instance.number) && seen.iter().any(|seen| seen.element.instance == instance.number)
+        })
+    }
+
     /// Instances of the database whose disks are nearly full.
     fn full_disks(&self) -> BTreeSet<String> {
         self.database.sets.iter().filter_map(|set| short_of_room(self.model, set)).map(Instance::full_name).collect()
@@ -283,6 +295,7 @@ impl DatabaseView<'_> {
             .hanging_disks(seen)
             .map(|instance| format!("repair the disk of instance {instance}, or kill its process"))
             .collect();
+        steps.extend(self.impaired(seen).map(repair_network));
         steps.extend(self.full_disks().iter().map(|instance| {
             format!(
                 "free disk space on instance {instance}: enlarge the disk, remove other files, or drop tables or \
@@ -391,6 +404,9 @@ pub(super) fn of_grid(model: &Model, live: &LiveView) -> (String, Vec<String>) {
 /// The advice for restarting an instance.
 fn start(instance: Option<&Instance>, live: &LiveView) -> String {
     let Some(instance) = instance else { return "start the instance".to_owned() };
+    if live.is_impaired(instance.number) {
+        return repair_network(instance);
+    }
     let (name, host) = (instance.full_name(), &instance.spec.host);
     // When the connection is given up, too, the first sign is still known.
     let seen = live.unreachable.get(&instance.number).map(|unreachable| unreachable.reason.as_str());
@@ -399,11 +415,15 @@ fn start(instance: Option<&Instance>, live: &LiveView) -> String {
         return format!("quorate-admin instanceExec -only {name} {}", if silent { "restart" } else { "start" });
     }
     let what = if silent {
-        format!("instance {name} does not answer: if its process hangs, kill and restart it")
+        format!("instance {name} does not answer: check its network; if its process hangs, kill and restart it")
     } else {
         format!("start instance {name}")
     };
     format!("{what} (on {host}: quorate start --config FILE)")
+}
+
+fn repair_network(instance: &Instance) -> String {
+    format!("check the MTU and the firewall of instance {}: large packets to or from it are lost", instance.full_name())
 }
 
 fn has_lost_files(seen: &ObservedElement) -> bool {

@@ -1,0 +1,142 @@
+//! One host that is neither sound nor down. The clients of the others are served within five seconds, and the status
+//! names that host.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use futures::future::join_all;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::proxy::Link;
+use quorate_tests::wait::{Stalls, eventually};
+
+use crate::probes::get;
+
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// A proxied grid with a table, and the HTTP address of instance 1, which manages it and leads a set.
+async fn with_victim() -> (Grid, String) {
+    let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
+    grid.leaders_spread().await;
+    eventually("instance1 manages", SETTLE, async || {
+        grid.admin().run(&["mgmtActiveSwitch", "localhost.instance1"]).await;
+        ensure!(grid.admin().display().await?.instances[0].active);
+        Ok(())
+    })
+    .await;
+    (grid, address)
+}
+
+/// Inserts rows of 2 kB into all sets through instances 2 and 3, without retries.
+async fn is_served(grid: &Grid, first_id: usize) {
+    let (stalls, began) = (Stalls::watch(), Instant::now());
+    let client = async |gateway: usize| {
+        let (mut session, mut last) = (grid.session(gateway), began);
+        for id in (first_id + gateway * 100..).take(30) {
+            session.batch(&format!("INSERT INTO t VALUES ({id}, repeat('x', 2000))")).await.unwrap();
+            let pause = std::mem::replace(&mut last, Instant::now()).elapsed();
+            assert!(pause < PAUSE_MAX + stalls.total(), "instance{gateway} stood still for {pause:?}");
+        }
+    };
+    join_all([2, 3].map(client)).await;
+    assert!(began.elapsed() < 3 * PAUSE_MAX + stalls.total(), "it took {:?}", began.elapsed());
+}
+
+/// Waits for a current `dbStatus` that has this text, and blames no other instance.
+async fn status_says(grid: &Grid, text: &str) {
+    eventually(text, SETTLE, async || {
+        let said = grid.admin().run(&["dbStatus", "demo"]).await.done()?;
+        ensure!(said.contains(text) && !said.contains("dbRevive"), "{said}");
+        ensure!(!said.lines().any(|line| line.contains("Next:") && !line.contains("instance1")), "{said}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn readiness_becomes(address: &str, code: u16) {
+    eventually(&format!("/ready answers {code}"), SETTLE, async || {
+        let answer = get(address, "/ready").await?;
+        ensure!(answer.0 == code, "{answer:?}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn loses_large_packets(links: &[(usize, usize)], status: &str) {
+    let (grid, address) = with_victim().await;
+    links.iter().for_each(|(from, to)| grid.network().set(*from, *to, Link::LosesLarge));
+    is_served(&grid, 0).await;
+    status_says(&grid, status).await;
+    readiness_becomes(&address, if links.len() > 1 { 503 } else { 200 }).await;
+    is_served(&grid, 1000).await;
+    grid.network().heal();
+    readiness_becomes(&address, 200).await;
+    grid.settled().await;
+    grid.leaders_spread().await;
+    assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 120);
+    grid.finish().await;
+}
+
+const NAMES_HOST: &str = "check the MTU and the firewall of instance localhost.instance1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_receives_no_large_packets_gives_up_its_leaderships() {
+    loses_large_packets(&[(2, 1), (3, 1)], NAMES_HOST).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
+async fn large_packets_may_also_be_lost_outbound_or_on_one_link() {
+    loses_large_packets(&[(1, 2), (1, 3)], NAMES_HOST).await;
+    loses_large_packets(&[(1, 2), (1, 3), (2, 1), (3, 1)], NAMES_HOST).await;
+    loses_large_packets(&[(2, 1)], "Large packets are lost between localhost.instance1 and localhost.instance2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_is_cut_off_sends_clients_and_operators_to_the_others() {
+    let ((mut grid, address), victim) = (with_victim().await, 1);
+    grid.link_all(victim, Link::Silent);
+    is_served(&grid, 0).await;
+    readiness_becomes(&address, 503).await;
+    eventually("new sessions are refused", SETTLE, async || {
+        let answer = grid.session(victim).batch("SELECT 1").await;
+        ensure!(answer.as_ref().is_err_and(|failure| failure.code() == Some("57P03")), "{answer:?}");
+        Ok(())
+    })
+    .await;
+    let ports = [1, 2].map(|number| grid.instance(number).sql_port.to_string()).join(",");
+    let mut psql = tokio::process::Command::new("psql");
+    psql.args(["-XAt", "-h", "127.0.0.1,127.0.0.1", "-p", &ports, "-U", "quorate", "demo"]);
+    let said = psql.args(["-c", "SELECT count(*) FROM t"]).output().await.unwrap();
+    assert_eq!(said.stdout, b"60\n", "{}", String::from_utf8_lossy(&said.stderr));
+
+    // The operator's first address is the victim's.
+    status_says(&grid, "all data is available").await;
+    let alone = grid.admin_at(victim).run(&["dbStatus", "demo"]).await.out;
+    assert!(alone.starts_with("STALE") && alone.contains("It may itself be cut off"), "{alone}");
+    grid.network().heal();
+    readiness_becomes(&address, 200).await;
+    grid.finish().await;
+}
+
+/// As when the machine or the hypervisor pauses them all.
+#[tokio::test(flavor = "multi_thread")]
+async fn stalls_of_the_whole_grid_cause_no_election_and_a_warning() {
+    let mut grid = Grid::start().await;
+    let mut session = grid.session(1);
+    session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
+    let elections = async |grid: &Grid| grid.admin().must("failoverLog").await.matches("silence").count();
+    let before = elections(&grid).await;
+    for round in 0..3 {
+        for (signal, lasts) in [("STOP", 1500), ("CONT", 0)] {
+            (1..=3).for_each(|number| grid.instance(number).signal(signal));
+            tokio::time::sleep(Duration::from_millis(lasts)).await;
+        }
+        session.batch(&format!("INSERT INTO t SELECT 100 * {round} + generate_series(1, 30)")).await.unwrap();
+    }
+    status_says(&grid, "localhost.instance2 keeps stalling for longer than the election timeout").await;
+    assert_eq!(elections(&grid).await, before);
+    grid.finish().await;
+}
