@@ -38,6 +38,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--quorate", metavar="BINARY", required=True, help="quorate-admin must be next to it")
     parser.add_argument("--instances", type=peers.positive, nargs="+", default=[3, 6, 12], metavar="N")
     parser.add_argument("--seconds", type=float, default=4, metavar="S", help="of each measurement (default: 4)")
+    parser.add_argument("--placement", choices=("hash", "auto"), default="hash", help="of the database (default: hash)")
     parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     parser.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
     return parser.parse_args()
@@ -65,7 +66,7 @@ def measure(arguments: argparse.Namespace, instances: int) -> dict[str, str]:
     ):
         grid = LocalGrid(arguments.quorate, folder, arguments.base_port, instances)
         cleanup.callback(grid.stop)
-        grid.start(replica_sets=instances)
+        grid.start(replica_sets=instances, placement=arguments.placement)
         load(grid)
         urls = (f"postgresql://{grid.user}@127.0.0.1:{port}/{grid.database}" for port in grid.ports)
         connections = [cleanup.enter_context(peers.Peer(grid.name, [url]).connect("read committed")) for url in urls]

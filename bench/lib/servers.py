@@ -141,8 +141,10 @@ class Quorate(Server):
         """The number of entries that the Raft logs of all replica sets have had."""
         address = f"127.0.0.1:{self.ports[0] + DEMO_PEER_PORT_OFFSET}"
         status = run([f"{self.program}-admin", "--at", address, "--json", "dbStatus", self.database, "-details"])
-        sets = json.loads(status)["details"]
-        return sum(max(int(element["last"]) for element in it["elements"]) for it in sets)
+        document = json.loads(status)
+        last = {int(it["number"]): int(it["last"]) for it in document["details"][0]["elements"]}
+        sets = document["databases"][0]["replica_sets"]
+        return sum(max(last[int(element)] for element in it["elements"]) for it in sets)
 
     def describe_memory(self) -> str:
         with open(f"{self.folder}/instance1/instance.log", encoding="utf-8") as log:
