@@ -66,7 +66,8 @@ impl Coordination {
         has_written: bool,
     ) -> Result<(Lsn, Arc<dyn Past>), Error> {
         if has_written {
-            let message = "cannot create logical replication slot in transaction that has performed writes";
+            let message =
+                "cannot create logical replication slot in transaction that has written or locked rows or tables";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         self.state().slots.is_creating = true;

@@ -1,15 +1,15 @@
 //! Logs a statement's changes of one table in its transaction's change record.
 //!
-//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. If a row
-//! takes a key that a later row frees, as in `SET id = id + 1`, no order of the updates may be valid there. They are
-//! then logged as deletes followed by inserts. To know that, changes are held from the first one that takes a key.
+//! A consumer applies changes one by one, while unique keys are checked here at the end of the statement. From the
+//! first change that takes a key on, changes are therefore held, and then logged in an [`order`] that is valid there.
 
-use std::collections::HashSet;
+mod order;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
 
+use self::order::{KeyMoves, Step};
 use super::spill::Spool;
 use super::{StatementContext, is_identical};
 use crate::catalog::{Catalog, Table};
@@ -23,13 +23,7 @@ use crate::value::{Row, Value};
 pub(super) struct ChangeCapture {
     /// The positions of the replica identity's columns.
     identity: Option<Vec<usize>>,
-    /// The hashes of the unique keys that held changes have taken. A collision only causes needless reordering.
-    taken: HashSet<u64>,
-    /// The row that is being changed has taken or freed one.
-    moves_key: bool,
-    /// The statement may free a key after it has inserted a row with it.
-    pub watches_inserts: bool,
-    must_reorder: bool,
+    pub keys: KeyMoves,
     held: Option<Spool>,
 }
 
@@ -74,31 +68,7 @@ impl Change {
 
 impl ChangeCapture {
     pub(super) fn new(table: &Table) -> ChangeCapture {
-        let identity = table.identity_columns();
-        ChangeCapture {
-            identity,
-            taken: HashSet::new(),
-            moves_key: false,
-            watches_inserts: false,
-            must_reorder: false,
-            held: None,
-        }
-    }
-
-    /// Notes that the row which is being changed gets this unique key.
-    pub(super) fn note_taken(&mut self, key: &[u8], is_insert: bool) {
-        if !is_insert || self.watches_inserts {
-            self.moves_key = true;
-            self.taken.insert(xxh3_64(key));
-        }
-    }
-
-    /// Notes that the row which is being changed gives up this unique key.
-    pub(super) fn note_freed(&mut self, key: &[u8]) {
-        if !self.taken.is_empty() {
-            self.moves_key = true;
-            self.must_reorder |= self.taken.contains(&xxh3_64(key));
-        }
+        ChangeCapture { identity: table.identity_columns(), keys: KeyMoves::default(), held: None }
     }
 
     /// Logs a change whose keys have been noted. The new row comes whole and in its stored form.
@@ -110,7 +80,7 @@ impl ChangeCapture {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (table, moves_key) = (&target.table, std::mem::take(&mut self.moves_key));
+        let (table, may_split) = (&target.table, self.keys.end_change());
         let kind = match (old, &new) {
             (None, _) => Kind::Insert,
             (_, None) => Kind::Delete,
@@ -121,13 +91,13 @@ impl ChangeCapture {
             }
         };
         let old =
-            old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || moves_key).map(|(old, identity)| {
+            old.zip(self.identity.as_ref()).filter(|_| kind != Kind::Update || may_split).map(|(old, identity)| {
                 let mut stored = vec![Value::Null; table.layout.len()];
                 identity.iter().for_each(|at| stored[table.columns[*at].id] = old[*at].clone());
                 target.codec.encode(&stored)
             });
         let change = Change { old: old.transpose()?, new: new.map(|(_, stored)| stored), kind };
-        if self.taken.is_empty() {
+        if !self.keys.must_hold() {
             return append(transaction, &change.entry(table.id)).await;
         }
         self.held.get_or_insert_with(|| context.remembered.cursor_spool()).push(change.to_row())
@@ -140,35 +110,21 @@ impl ChangeCapture {
     /// Logs the held changes.
     pub(super) async fn flush(&mut self, table: u32, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let Some(held) = self.held.take() else { return Ok(()) };
-        self.taken.clear();
-        let passes: &[fn(Change) -> Option<Change>] = match std::mem::take(&mut self.must_reorder) {
-            false => &[Some],
-            true => &[
-                |change| change.old.is_some().then(|| Change { kind: Kind::Delete, ..change }),
-                |change| match change.old {
-                    Some(_) => change.new.is_some().then(|| Change { kind: Kind::Insert, ..change }),
-                    None => Some(change),
-                },
-            ],
-        };
-        for pass in passes {
-            let mut position = 0;
-            while position < held.len() {
-                let block;
-                let rows = match held.resident(position) {
-                    Some(rows) => rows,
-                    None => {
-                        block = held.read_block(position)?;
-                        &block.1[position - block.0..]
-                    }
-                };
-                position += rows.len();
-                for row in rows {
-                    if let Some(change) = pass(Change::from_row(row)) {
-                        append(transaction, &change.entry(table)).await?;
-                    }
-                }
+        let mut block = (0, Vec::new());
+        for (position, step) in self.keys.take_order() {
+            if held.resident(position).is_none() && !(block.0..block.0 + block.1.len()).contains(&position) {
+                block = held.read_block(position)?;
             }
+            let change =
+                Change::from_row(held.resident(position).map_or_else(|| &block.1[position - block.0], |it| &it[0]));
+            // A row without a replica identity cannot be deleted first.
+            let kind = match (step, change.old.is_some(), change.new.is_some()) {
+                (Step::Whole, ..) | (Step::Insert, false, _) => change.kind,
+                (Step::Delete, true, _) => Kind::Delete,
+                (Step::Insert, true, true) => Kind::Insert,
+                (Step::Delete, false, _) | (Step::Insert, true, false) => continue,
+            };
+            append(transaction, &Change { kind, ..change }.entry(table)).await?;
         }
         Ok(())
     }

@@ -82,8 +82,8 @@ pub(crate) struct Remembered {
     pub work_memory: usize,
     cursor_space: OnceLock<Arc<SpoolSpace>>,
     has_temporary: AtomicBool,
-    /// The transaction had written when the running statement began.
-    pub had_written: AtomicBool,
+    /// An earlier statement of the transaction has written, or one takes locks that DDL waits for.
+    pub holds_tables: AtomicBool,
     /// The version of the rows that the transaction writes; zero until it needs one.
     xmin: AtomicU32,
     /// False while the following fields are empty, so that most transactions need not lock them.
@@ -108,7 +108,7 @@ impl Remembered {
             work_memory,
             cursor_space: OnceLock::new(),
             has_temporary: AtomicBool::new(false),
-            had_written: AtomicBool::new(false),
+            holds_tables: AtomicBool::new(false),
             xmin: AtomicU32::new(0),
             has_transaction_state: AtomicBool::new(false),
             row_identifiers: Mutex::default(),
@@ -152,6 +152,7 @@ impl Remembered {
         self.coordination.restore(Mark::default());
         self.routines.forget_transaction();
         self.xmin.store(0, Ordering::Relaxed);
+        self.holds_tables.store(false, Ordering::Relaxed);
         if !self.has_transaction_state.load(Ordering::Relaxed) {
             return;
         }
@@ -469,8 +470,8 @@ impl EvalContext for StatementContext {
     }
 
     fn call_replication(&self, call: ReplicationCall) -> Result<Vec<crate::value::Row>, Error> {
-        let Remembered { had_written, xmin, .. } = &*self.remembered;
-        let has_written = had_written.load(Ordering::Relaxed) || xmin.load(Ordering::Relaxed) != 0;
+        let Remembered { holds_tables, xmin, .. } = &*self.remembered;
+        let has_written = holds_tables.load(Ordering::Relaxed) || xmin.load(Ordering::Relaxed) != 0;
         let run = async move |it: Self| {
             it.remembered.coordination.call_replication(call, has_written, Arc::new(it.clone())).await
         };

@@ -159,7 +159,7 @@ impl RowWriter {
 
     /// Declares that the statement both inserts rows and changes others, in no certain order.
     pub(super) fn mix_changes(&mut self) {
-        self.capture.iter_mut().for_each(|capture| capture.watches_inserts = true);
+        self.capture.iter_mut().for_each(|capture| capture.keys.watches_inserts = true);
     }
 
     /// Extends [`KeyCheck::Statement`] to all rows, so that no AFTER trigger acts on a duplicate.
@@ -232,7 +232,7 @@ impl RowWriter {
         }
         let captured = self.capture.is_some().then(|| new.zip(record.as_ref().map(|record| record.value.clone())));
         if let (Fate::Moved, Some(old)) = (fate, old) {
-            self.capture.iter_mut().for_each(|capture| capture.note_freed(&old.key));
+            self.capture.iter_mut().for_each(|capture| capture.keys.note_freed(&old.key));
             transaction.put(old.placement, old.key.clone(), None, false).await?;
         }
         let key = record
@@ -358,9 +358,7 @@ impl RowWriter {
                 continue;
             }
             if let Some(capture) = self.capture.as_mut().filter(|_| index.role == Role::Exclusion) {
-                // Different values can conflict, so the whole constraint counts as one key.
-                before.iter().for_each(|_| capture.note_freed(&index.id.to_be_bytes()));
-                after.iter().for_each(|_| capture.note_taken(&index.id.to_be_bytes(), fate == Fate::Inserted));
+                capture.keys.note_excluded(before.is_none() && fate == Fate::Inserted, after.is_none());
             }
             if let Some(before) = before {
                 let is_weak = context.settings.isolation() != Isolation::Serializable;
@@ -375,7 +373,7 @@ impl RowWriter {
                 self.capture
                     .iter_mut()
                     .filter(|_| before.exclusive)
-                    .for_each(|capture| capture.note_freed(&before.key));
+                    .for_each(|capture| capture.keys.note_freed(&before.key));
                 remove(index, before, is_weak, transaction).await?;
             }
             let Some(mut after) = after else { continue };
@@ -434,7 +432,7 @@ impl RowWriter {
 
     async fn put(&mut self, record: Record, fate: Fate, transaction: &mut dyn Transaction) -> Result<(), Error> {
         if let Some(capture) = self.capture.as_mut().filter(|_| record.exclusive) {
-            capture.note_taken(&record.key, fate == Fate::Inserted);
+            capture.keys.note_taken(&record.key, fate == Fate::Inserted);
         }
         match fate {
             Fate::Inserted if self.to_check > 0 => self.inserted.push(record),

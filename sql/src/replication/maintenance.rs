@@ -19,8 +19,8 @@ use crate::storage::{Past, Placement, ReadMode};
 const SPARED_BYTES: u64 = 16 << 20;
 /// Starting and stopping the capture is DDL, so it outlasts the last slot by this many seconds.
 const CAPTURE_LINGER_SECONDS: i64 = 10;
-/// How long one round waits for open writers in order to stop the capture.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one attempt to stop the capture waits for open writers. Other DDL waits meanwhile.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that one instance keeps between its rounds.
 #[derive(Default)]
@@ -57,6 +57,7 @@ impl Maintenance {
         if is_used || !is_capturing {
             self.unused_since = None;
         } else if now - *self.unused_since.get_or_insert(now) >= CAPTURE_LINGER_SECONDS {
+            self.unused_since = None;
             within(&*feed.timer, STOP_TIMEOUT, feed.stop_capture()).await.transpose()?;
         }
         feed.list_slots().await

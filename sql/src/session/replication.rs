@@ -1,6 +1,7 @@
 //! The commands of a replication connection. Such a session runs SQL too.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -92,7 +93,8 @@ impl Session {
             }
             Command::CreateSlot { name, plugin, is_temporary, snapshot } => {
                 self.admit_snapshot_use(snapshot)?;
-                let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
+                let has_written = self.remembered.holds_tables.load(Ordering::Relaxed)
+                    || self.open.as_ref().is_some_and(|open| open.transaction.has_written());
                 let (start, past) =
                     self.remembered.coordination.create_slot(&name, &plugin, is_temporary, has_written).await?;
                 let exported = match snapshot {

@@ -505,7 +505,6 @@ pub(super) async fn plan(
     let isolation = settings.isolation();
     open.transaction.begin_statement(StatementOptions { locks_tables, ..surroundings.statement_options() });
     open.is_alone = alone;
-    surroundings.remembered.had_written.store(!alone && open.transaction.has_written(), Ordering::Relaxed);
     surroundings.remembered.routines.drop_unused_marks(&mut *open.transaction);
     open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if surroundings.read_only && !surroundings.commits {
@@ -535,6 +534,9 @@ pub(super) async fn plan(
             compiled.check_result(&plan)?;
             check(&plan, parameters, &context)?;
             rely_on(&plan, &mut *open.transaction);
+            if plan.effects.locks || locks_tables || (!alone && open.transaction.has_written()) {
+                surroundings.remembered.holds_tables.store(true, Ordering::Relaxed);
+            }
             if plan.effects.calls_routines {
                 // A routine may create temporary objects.
                 open.wrap(&surroundings.remembered.temporary);

@@ -232,6 +232,31 @@ async fn capture_adds_no_request_and_ends_with_the_last_slot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tables_that_appear_while_the_first_slot_is_created_are_captured() {
+    let (grid, mut session) = with_table(single()).await;
+    session.batch("CREATE UNLOGGED TABLE changed (id int)").await.unwrap();
+    let mut blocks = [grid.session(1), grid.session(1)];
+    for (block, ddl) in blocks.iter_mut().zip(["CREATE TABLE created (id int)", "ALTER TABLE changed SET LOGGED"]) {
+        block.batch(&format!("BEGIN; {ddl}")).await.unwrap();
+    }
+    let commits = async {
+        for block in &mut blocks {
+            let is_reserved = "SELECT count(*) FROM pg_replication_slots";
+            eventually("the slot is reserved", SETTLE, async || {
+                ensure!(grid.session(1).number(is_reserved).await? == 1);
+                Ok(())
+            })
+            .await;
+            block.batch("COMMIT").await.unwrap();
+        }
+    };
+    tokio::join!(session.batch(SLOT), commits).0.unwrap();
+    session.batch("INSERT INTO changed VALUES (1); INSERT INTO created VALUES (1)").await.unwrap();
+    assert_eq!(session.number(COUNT_CHANGES).await.unwrap(), 2);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-long runs it"]
 async fn a_gigabyte_streams_in_little_memory_and_its_record_is_then_removed() {
     let (mut grid, mut session) =

@@ -100,6 +100,12 @@ fn description(
         "pg_constraint" => catalog.constraint(oid).map(|(table, it)| part("constraint", it.name(), table)),
         "pg_trigger" => catalog.trigger(oid).map(|(table, it)| part("trigger", &it.name, table)),
         "pg_policy" => catalog.policy(oid).map(|(table, it)| part("policy", &it.name, table)),
+        "pg_publication" => catalog.publication_by_id(oid).map(|it| format!("publication {}", it.name)),
+        "pg_publication_rel" => catalog.tables().find_map(|table| {
+            let publication =
+                catalog.publication_by_id(table.memberships.iter().find(|it| it.id == oid)?.publication)?;
+            Some(format!("publication of {} in publication {}", table_name(context, table)?, publication.name))
+        }),
         "pg_rewrite" => {
             let view = catalog.table_by_id(oid ^ oids::view_rule(0)).filter(|table| table.view.is_some());
             view.map(|view| part("rule", "_RETURN", view))
@@ -109,7 +115,7 @@ fn description(
 }
 
 /// The catalogs whose objects can be described, with their OIDs.
-const CLASSES: [(u32, &str); 13] = [
+const CLASSES: [(u32, &str); 15] = [
     (1247, "pg_type"),
     (1255, "pg_proc"),
     (1259, "pg_class"),
@@ -123,6 +129,8 @@ const CLASSES: [(u32, &str); 13] = [
     (2620, "pg_trigger"),
     (3079, "pg_extension"),
     (3256, "pg_policy"),
+    (6104, "pg_publication"),
+    (6106, "pg_publication_rel"),
 ];
 
 /// `pg_describe_object(classid, objid, objsubid)`: NULL for an object that does not exist.

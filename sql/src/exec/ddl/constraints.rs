@@ -14,7 +14,7 @@ use crate::exec::old_rows::violated_by_some_row;
 use crate::exec::source::TableRows;
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, Rule, Timing,
+    Action, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, Indexed, Names, ReplicaIdentity, Rule, Timing,
 };
 use crate::parse::ddl::{AlterOperation, ColumnChange};
 use crate::physical::access::Access;
@@ -203,7 +203,12 @@ impl Editor<'_> {
         let ids = index.keys.iter().filter_map(IndexKey::column);
         let columns = ids.map(|id| (table.column_by_id(id).name.clone(), None)).collect();
         self.drop_index(table.id, index.id, &format!("index {name}"), false)?;
-        self.add_primary_key(self.table(table.id), constraint.unwrap_or(name).to_owned(), &columns).await
+        let key = constraint.unwrap_or(name).to_owned();
+        self.add_primary_key(self.table(table.id), key.clone(), &columns).await?;
+        if table.replica_identity == ReplicaIdentity::Index(index.id) {
+            self.set_replica_identity(table.id, &ReplicaIdentity::Index(key))?;
+        }
+        Ok(())
     }
 
     /// UNIQUE USING INDEX.

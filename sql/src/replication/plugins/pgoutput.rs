@@ -231,11 +231,12 @@ impl PgOutput {
         }
         let mut all = Vec::new();
         for name in &self.publications {
-            match at.catalog.find_publication(name) {
-                Ok(it) => all.extend(at.catalog.published_as(it, table).map(|published| (it.actions, published))),
-                // As from PostgreSQL 18 on, a publication has no changes from before its creation.
-                Err(_) => drop(at.database.cached_catalog().find_publication(name)?),
-            }
+            // It may have had another name. As from PostgreSQL 18 on, it has no changes from before its creation.
+            let publication = match at.catalog.find_publication(name) {
+                Ok(publication) => Some(publication),
+                Err(_) => at.catalog.publication_by_id(at.database.cached_catalog().find_publication(name)?.id),
+            };
+            all.extend(publication.and_then(|it| Some((it.actions, at.catalog.published_as(it, table)?))));
         }
         self.tables.insert(table.id, Published::new(table, &all, at)?);
         Ok(())

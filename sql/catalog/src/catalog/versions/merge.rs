@@ -65,6 +65,11 @@ impl Catalog {
                 // It has the default privileges, and perhaps those of the schema.
                 read.insert(DatabaseAcl::ID);
             }
+            if matches!((old, new), (Some(Object::Table(old)), Object::Table(new)) if old.is_unlogged != new.is_unlogged)
+            {
+                // Whether its changes are captured now depends on the database's flag.
+                read.insert(DatabaseAcl::ID);
+            }
             if let (Some(Object::Table(old)), Object::Table(table)) = (old, new)
                 && !is_local_change(old, table)
             {

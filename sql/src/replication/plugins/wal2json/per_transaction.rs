@@ -6,6 +6,7 @@ use super::super::{Environment, Message, Plugin, RowChange};
 use super::{Config, Members, content_of, default_of, primary_key, quoted};
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
+use crate::parse::ddl::ReplicaIdentity;
 use crate::value::Value;
 
 /// Clients take no larger message.
@@ -137,7 +138,10 @@ impl Plugin for PerTransaction {
         if let Some(new) = described.new {
             members.extend(self.new_row(table, new, at)?);
         }
-        if self.config.has("include-pk") && table.primary_key.is_some() {
+        if self.config.has("include-pk")
+            && table.primary_key.is_some()
+            && table.replica_identity == ReplicaIdentity::Default
+        {
             let mut key = self.definitions(["pknames", "pktypes", ""], table, &primary_key(table), at)?;
             key.resize(2, ("pktypes", "[]".to_owned()));
             members.push(("pk", self.object(&key, 3)));
