@@ -106,7 +106,7 @@ def print_results(subjects: list[Subject]) -> None:
             f"{len(it.totals.latencies['new-order']) * 60 / it.totals.seconds:.0f}",
             f"{it.throughput / subjects[0].throughput:.2f}",
             f"{it.totals.client_cpu / it.totals.seconds:.2f}",
-            f"{it.log_entries / it.totals.transactions:.2f}" if it.log_entries else "–",
+            f"{it.log_entries / it.totals.transactions:.2f}" if it.log_entries else "-",
         ]
         for it in subjects
     ]

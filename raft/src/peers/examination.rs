@@ -2,8 +2,8 @@
 //!
 //! TCP hides such a fault: a connection stalls at its first large message, and the next one works until it meets one
 //! too. Nothing is sent while all connections make progress. A stall starts an examination of that peer and a few
-//! others, and makes the stalled peer examine its own. A peer is *lossy* if it keeps answering small probes while a large one stays
-//! unanswered. A peer that answers nothing is not lossy, because elections and relays already deal with it.
+//! others, and makes the stalled peer examine its own. A peer is *lossy* if it keeps answering small probes while a
+//! large one stays unanswered. A peer that answers nothing is not lossy: elections and relays already deal with it.
 //!
 //! Calls go around a lossy peer if they can. An instance with which most peers are lossy is *impaired*, and gives up its
 //! leaderships. A wrong finding costs only speed.
