@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::{
     Database, DetachedView, Epoch, Gateways, Moment, Past, Placement, ReadMode, Scan, ScanCursor, ScanPage,
     SequenceBlocks, StatementOptions, Transaction, TransactionOptions, WriteMark,
@@ -193,6 +194,10 @@ impl Transaction for Shaken {
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
         let insert = insert && !self.has(Fault::TakenKeysAreOverwritten);
         self.inner.put(placement, key, value, insert).await
+    }
+
+    fn change_log(&mut self) -> &mut ChangeLog {
+        self.inner.change_log()
     }
 
     fn uses_table(&mut self, table: &Table) {
