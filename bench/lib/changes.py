@@ -37,7 +37,7 @@ def cpu_per_transaction(grid: LocalGrid, database: str, seconds: int) -> float:
     """In milliseconds."""
     before, load = grid.cpu(), ["-N", "-n", "-M", "prepared", "-c", "8", "--max-tries=100", "-T", str(seconds)]
     report = servers.run(["pgbench", *grid.pgbench_address(grid.ports[0]), *load, database])
-    return float(grid.cpu() - before) / int(re.findall(r"actually processed: (\d+)", report)[0]) * 1000
+    return (grid.cpu() - before) / int(re.findall(r"actually processed: (\d+)", report)[0]) * 1000
 
 
 @contextlib.contextmanager
@@ -52,7 +52,7 @@ def consumer(grid: LocalGrid, lags: list[float]) -> Iterator[None]:
             for line in process.stdout or ():
                 if line.startswith("COMMIT"):
                     committed = datetime.datetime.fromisoformat(line.partition("(at ")[2].rstrip(")\n"))
-                    lags.append((datetime.datetime.now(datetime.UTC) - committed).total_seconds())
+                    lags.append((datetime.datetime.now(datetime.timezone.utc) - committed).total_seconds())
 
         reader = threading.Thread(target=read)
         reader.start()

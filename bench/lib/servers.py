@@ -67,7 +67,7 @@ class Server:
                 todo += children.get(pid, [])
         return tree
 
-    def cpu(self):
+    def cpu(self) -> float:
         """CPU seconds used so far by all processes, ended ones included."""
         return sum(self.tree().values())
 
@@ -82,7 +82,7 @@ class Server:
                 continue
         return largest / 1024
 
-    def pgbench_address(self, port):
+    def pgbench_address(self, port: int) -> list[str]:
         return ["-h", "127.0.0.1", "-p", str(port), "-U", self.user]
 
     def load(self, scale):

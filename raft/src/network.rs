@@ -36,8 +36,8 @@ use crate::peers::{Call, CallError, Class, Peers};
 use crate::snapshot;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 
-/// Service numbers of this crate, besides those of the connections themselves (8, and 13 to 15); the server's own begin at
-/// [`FIRST_FREE_SERVICE`].
+/// Service numbers of this crate, besides those of the connections themselves (8, and 13 to 15); the server's own begin
+/// at [`FIRST_FREE_SERVICE`].
 pub(crate) mod service {
     pub const APPEND: u8 = 1;
     pub const VOTE: u8 = 2;
@@ -257,8 +257,8 @@ where
         });
     }
 
-    /// Gives up a heartbeat, because openraft sends a follower no other until then. `RPCOption::soft_ttl` is less than the
-    /// heartbeat interval and would drop answers that still count, so the limit is the leader lease.
+    /// Gives up a heartbeat, because openraft sends a follower no other until then. `RPCOption::soft_ttl` is less than
+    /// the heartbeat interval and would drop answers that still count, so the limit is the leader lease.
     fn poll_deadline(
         &mut self,
         context: &mut Context<'_>,

@@ -73,8 +73,8 @@ pub(super) fn processor_seconds() -> Option<f64> {
 }
 
 impl Observed {
-    /// Ready is an instance that is in a grid, does not drain, and whose elements of loaded databases have caught up and hear their leaders: it takes
-    /// clients, and the next instance can be stopped.
+    /// Ready is an instance that is in a grid, does not drain, and whose elements of loaded databases have caught up
+    /// and hear their leaders: it takes clients, and the next instance can be stopped.
     pub(super) fn why_not_ready(&self) -> Option<String> {
         let Some(running) = self.running.borrow().clone() else {
             return Some("it is starting or stopping, or belongs to no grid yet".to_owned());

@@ -1,9 +1,9 @@
 //! What travels between gateways and the leaders of replica sets.
 //!
-//! Keys and values are opaque here, but for [`is_system_key`] and [`stamped`] keys: `sql` encodes them. Every message that changes something names its transaction, so
-//! that a duplicate is recognised; messages that commit are addressed to one term of one replica set and are executed
-//! at most once in it. The encoding on the wire is postcard of [`Request`] and [`Response`]; the handshake between
-//! instances checks that both speak the same version.
+//! Keys and values are opaque here, but for [`is_system_key`] and [`stamped`] keys: `sql` encodes them. Every message
+//! that changes something names its transaction, so that a duplicate is recognised; messages that commit are addressed
+//! to one term of one replica set and are executed at most once in it. The encoding on the wire is postcard of
+//! [`Request`] and [`Response`]; the handshake between instances checks that both speak the same version.
 
 mod backfill;
 mod epoch;

@@ -279,8 +279,9 @@ impl RaftLogReader<Types> for GroupLog {
         })
     }
 
-    /// openraft keeps the entries that a replication stream may read, and forbids an empty result for a range that is not
-    /// empty. A missing first entry is therefore an error: replication must not take what follows for what it asked for.
+    /// openraft keeps the entries that a replication stream may read, and forbids an empty result for a range that is
+    /// not empty. A missing first entry is therefore an error: replication must not take what follows for what it asked
+    /// for.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         let entries = self.read(start, end, READ_BYTES_MAX)?;
         if start < end && entries.first().is_none_or(|e| e.log_id.index != start) {

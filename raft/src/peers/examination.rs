@@ -5,8 +5,8 @@
 //! others, and makes the stalled peer examine its own. A peer is *lossy* if it keeps answering small probes while a
 //! large one stays unanswered. A peer that answers nothing is not lossy: elections and relays already deal with it.
 //!
-//! Calls go around a lossy peer if they can. An instance with which most peers are lossy is *impaired*, and gives up its
-//! leaderships. A wrong finding costs only speed.
+//! Calls go around a lossy peer if they can. An instance with which most peers are lossy is *impaired*, and gives up
+//! its leaderships. A wrong finding costs only speed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -35,8 +35,8 @@ impl Feed {
         reader.next().await
     }
 
-    /// Reads the transactions that commit before `until`, as long as the decoder has fewer than `rows_max` rows. Returns
-    /// the boundary at which it has stopped, and the position up to which all was read.
+    /// Reads the transactions that commit before `until`, as long as the decoder has fewer than `rows_max` rows.
+    /// Returns the boundary at which it has stopped, and the position up to which all was read.
     async fn read_until(
         &self,
         slot: &Slot,

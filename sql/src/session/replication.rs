@@ -58,7 +58,8 @@ impl Session {
         self.settings.view().sender_timeout()
     }
 
-    /// Runs the text of a simple query if it is a replication command. After an error, the caller calls [`Session::fail`].
+    /// Runs the text of a simple query if it is a replication command. After an error, the caller calls
+    /// [`Session::fail`].
     ///
     /// # Errors
     /// 42601 and 0A000 for the command itself, and those of slots.

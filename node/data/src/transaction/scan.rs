@@ -1,7 +1,7 @@
 //! Scans over replica sets, a page at a time: one set after the other, or all merged in key order.
 //!
-//! Either way, a long scan has the next pages of its sets, or of parts of its only set, read ahead in parallel. That does
-//! not change its result.
+//! Either way, a long scan has the next pages of its sets, or of parts of its only set, read ahead in parallel. That
+//! does not change its result.
 
 mod merged;
 mod progress;

@@ -58,7 +58,8 @@ async fn servers() -> (Postgres, Grid) {
     tokio::join!(Postgres::start_with(&["wal_level=logical"]), Grid::start_with(single()))
 }
 
-/// The messages without positions, times and OIDs. Definitions appear where they are used, since a server may repeat them.
+/// The messages without positions, times and OIDs. Definitions appear where they are used, since a server may repeat
+/// them.
 async fn messages(session: &mut Session, options: &str) -> Vec<String> {
     let query = format!(
         "SELECT data FROM pg_logical_slot_peek_binary_changes('s', NULL, NULL, 'proto_version', '1', {options})"

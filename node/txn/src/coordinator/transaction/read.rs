@@ -229,8 +229,8 @@ impl Transaction {
         self.cut_through(sets, false).await
     }
 
-    /// [`Transaction::take_cut`] through only the sets that will be read, which needs feature level 4. A read in another
-    /// set is still correct, but makes the transaction validate all its reads.
+    /// [`Transaction::take_cut`] through only the sets that will be read, which needs feature level 4. A read in
+    /// another set is still correct, but makes the transaction validate all its reads.
     pub async fn take_partial_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
         self.cut_through(sets, true).await
     }

@@ -53,8 +53,9 @@ impl View {
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.breaks.newer
     }
 
-    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut through the set or has read there, the set knows nothing of its
-    /// snapshot, and may have committed below that since. Then the rows belong to its moment only if all that it has read still holds.
+    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut
+    /// through the set or has read there, the set knows nothing of its snapshot, and may have committed below that
+    /// since. Then the rows belong to its moment only if all that it has read still holds.
     pub(super) async fn admit(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.spans.is_empty());

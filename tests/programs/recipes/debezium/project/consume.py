@@ -45,7 +45,7 @@ class Handler(BasePythonChangeHandler):
         self.offsets = b""
         self.is_done = threading.Event()
 
-    def handleJsonBatch(self, records: list[ChangeEvent]) -> None:  # noqa: N802 - the library's name
+    def handleJsonBatch(self, records: list[ChangeEvent]) -> None:
         for event in (json.loads(str(record.value())) for record in records):
             self.lines.append(f"{event['op']} {row(event.get('before'))} {row(event.get('after'))}\n")
         if len(self.lines) >= int(sys.argv[1]):
