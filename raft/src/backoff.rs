@@ -26,6 +26,8 @@ const STALLS_STARVED: usize = 3;
 const STEP: u32 = 2;
 const AFTER_STALL: u32 = 3;
 const DELAY_MAX: u32 = 4;
+/// In election timeouts. Above the four in which a leader without a quorum falls silent and sends again.
+const SERIES_GAP: u32 = 6;
 
 /// The state of one instance, which all its groups share.
 pub(crate) struct ElectionBackoff {
@@ -89,6 +91,11 @@ impl ElectionBackoff {
     /// Whether this instance keeps stalling for longer than the election timeout.
     pub(crate) fn is_starved(&self) -> bool {
         self.current().stalls.len() >= STALLS_STARVED
+    }
+
+    /// Attempts at an election that follow each other within this time share one delay.
+    pub(crate) fn series_gap(&self) -> Duration {
+        self.timeout * SERIES_GAP
     }
 
     /// Whether an election that has been due since `due` may begin.

@@ -53,8 +53,8 @@ struct Seen {
     heard: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
     vacant_since: Option<Instant>,
-    /// When this member first wanted an election since it last heard the leader.
-    election_due: Option<Instant>,
+    /// When this member first and last wanted an election, in its current series of attempts against this leader.
+    election_due: Option<(Instant, Instant)>,
     /// This member was elected then, and does not serve yet.
     taking_over: Option<(Failover, Instant)>,
 }
@@ -68,7 +68,7 @@ impl Witnessed {
     pub(crate) fn hear(&self, term: u64, at: Instant) {
         let mut seen = self.0.lock();
         if seen.leader.is_some_and(|(_, known)| known == term) {
-            (seen.heard, seen.election_due) = (Some(at), None);
+            seen.heard = Some(at);
         }
     }
 
@@ -87,9 +87,15 @@ impl Witnessed {
     }
 
     /// Notes that this member wants an election, and says since when. `None` if it has never known a leader.
-    pub(crate) fn election_due(&self) -> Option<Instant> {
-        let mut seen = self.0.lock();
-        seen.leader.is_some().then(|| *seen.election_due.get_or_insert_with(Instant::now))
+    ///
+    /// Attempts less than `gap` apart are one series, even if the leader was heard between them: a leader that has lost
+    /// its quorum alternates between silence and heartbeats, and each silence may be shorter than the back-off.
+    pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
+        let (mut seen, now) = (self.0.lock(), Instant::now());
+        seen.leader?;
+        let first = seen.election_due.filter(|(_, last)| now - *last < gap).map_or(now, |(first, _)| first);
+        seen.election_due = Some((first, now));
+        Some(first)
     }
 
     pub(crate) fn is_taking_over(&self) -> bool {
@@ -142,6 +148,21 @@ impl Witnessed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_keeps_falling_silent_does_not_restart_the_delay_of_an_election() {
+        let (member, gap) = (Witnessed::default(), Duration::from_secs(4));
+        assert_eq!(member.election_due(gap), None);
+        member.see((GroupId::MANAGEMENT, 2), Some((1, 4)), None);
+        let first = member.election_due(gap);
+        for _ in 0..3 {
+            tokio::time::advance(gap / 2).await;
+            member.hear(4, Instant::now());
+            assert_eq!(member.election_due(gap), first);
+        }
+        tokio::time::advance(gap).await;
+        assert_eq!(member.election_due(gap), Some(Instant::now()));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn each_step_is_timed_and_an_old_cause_explains_nothing() {

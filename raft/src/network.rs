@@ -374,7 +374,8 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         // openraft tries again after its next timeout.
-        if self.network.witnessed.election_due().is_some_and(|due| !self.network.backoff.allows(due)) {
+        let backoff = &self.network.backoff;
+        if self.network.witnessed.election_due(backoff.series_gap()).is_some_and(|due| !backoff.allows(due)) {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the election is delayed"))));
         }
         self.ask_for_vote(service::PRE_VOTE, &request).await

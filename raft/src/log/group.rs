@@ -279,12 +279,12 @@ impl RaftLogReader<Types> for GroupLog {
         })
     }
 
-    /// openraft keeps the entries that a replication stream may read, and forbids an empty result for a range that is
-    /// not empty. A missing first entry is therefore an error: replication must not take what follows for what it asked
-    /// for.
+    /// openraft does not purge entries that a replication stream may read, so a gap is an error: replication must not
+    /// take what follows for what it asked for. But it may truncate them while a deposed leader's stream still reads,
+    /// and then discards the result. An error there would stop a healthy member.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         let entries = self.read(start, end, READ_BYTES_MAX)?;
-        if start < end && entries.first().is_none_or(|e| e.log_id.index != start) {
+        if entries.first().is_some_and(|e| e.log_id.index != start) {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 format!("entry {start} of {} is not in the log", self.id),

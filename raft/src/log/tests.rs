@@ -521,6 +521,8 @@ async fn replication_gets_nothing_rather_than_something_else_from_below_the_purg
     assert_eq!(log.limited_get_log_entries(9, 15).await.unwrap_err().kind(), std::io::ErrorKind::NotFound);
     assert_eq!(log.limited_get_log_entries(10, 15).await.unwrap(), entries(1, 10..15));
     assert_eq!(log.try_get_log_entries(5..15).await.unwrap(), entries(1, 10..15));
+    log.truncate_after(Some(log_id(1, 14))).await.unwrap();
+    assert_eq!(log.limited_get_log_entries(15, 20).await.unwrap(), [], "a deposed leader's stream may still ask");
 }
 
 #[tokio::test]

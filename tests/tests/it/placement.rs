@@ -258,7 +258,7 @@ async fn reads_one_snapshot(grid: &Grid, gateway: usize, mode: &str, table: &str
     let before = reader.number(&count).await.unwrap();
     grid.session(gateway).batch("INSERT INTO near VALUES (0); INSERT INTO far VALUES (0)").await.unwrap();
     assert_eq!(reader.number(&count).await.unwrap(), before, "{mode}");
-    assert_eq!(reader.number("SELECT count(*) FROM far JOIN copied USING (n)").await.unwrap(), before, "{mode}");
+    assert_eq!(reader.number("SELECT count(*) FROM far JOIN zero USING (n)").await.unwrap(), before, "{mode}");
     reader.batch("COMMIT").await.unwrap();
 }
 
@@ -270,9 +270,17 @@ async fn a_snapshot_needs_only_the_sets_that_it_can_read() {
     let mut session = grid.session(home);
     session.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
     let schema = "CREATE TABLE near (n int); CREATE TABLE far (n int) DISTRIBUTE BY HOME (1);
-        CREATE TABLE copied (n int) DUPLICATE; INSERT INTO copied VALUES (0);
+        CREATE TABLE zero (n int); INSERT INTO zero VALUES (0);
         CREATE TABLE wide (id int PRIMARY KEY, n int); INSERT INTO wide SELECT generate_series(1, 6000), 0";
     session.batch(schema).await.unwrap();
+
+    // A write to a duplicated table reaches every set, and must not make a mere read conflict.
+    session.batch("CREATE TABLE copied (n int) DUPLICATE; INSERT INTO copied VALUES (0)").await.unwrap();
+    session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE wide").await.unwrap();
+    grid.session(home).batch("UPDATE wide SET n = 0 WHERE id = 1").await.unwrap();
+    session.batch("UPDATE copied SET n = 1; COMMIT").await.unwrap();
+    session.batch("DROP TABLE copied").await.unwrap();
+
     grid.kill(third);
     for mode in ["READ ONLY", "ISOLATION LEVEL REPEATABLE READ"] {
         reads_one_snapshot(&grid, home, mode, "near").await;

@@ -277,8 +277,8 @@ impl CatalogSnapshot {
             for placement in placements {
                 match placement {
                     Placement::Slot(slot) => drop(sets.insert(self.map.owner(slot))),
-                    Placement::AllSlots => return None,
-                    Placement::Duplicate => {}
+                    // A duplicated row is read in one set, but locked and written in all.
+                    Placement::AllSlots | Placement::Duplicate => return None,
                 }
             }
             (sets.len() < self.map.members.len()).then(|| Vec::from_iter(sets))
