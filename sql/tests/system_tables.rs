@@ -87,6 +87,7 @@ fn session() -> Session {
         "comment on trigger keep on other.tables is 'k'; comment on policy positive on other.tables is 'l'",
         "create table parted (a int primary key) partition by list (a)",
         "create table other.part partition of parted for values in (1)",
+        "create publication listed for table parent; create publication whole for tables in schema other",
         "insert into parent values (1, 'a'); insert into my_table (parent) values (1)",
         "analyze",
     ] {
