@@ -93,16 +93,21 @@ impl ElectionBackoff {
         self.current().stalls.len() >= STALLS_STARVED
     }
 
-    /// Attempts at an election that follow each other within this time share one delay.
+    /// Attempts at an election that follow each other within this time share one delay, though the leader was
+    /// heard between them. Not after a stall of this instance, which explains the silence better.
     pub(crate) fn series_gap(&self) -> Duration {
-        self.timeout * SERIES_GAP
+        if self.has_stalled(&self.current()) { Duration::ZERO } else { self.timeout * SERIES_GAP }
+    }
+
+    fn has_stalled(&self, state: &State) -> bool {
+        state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL)
     }
 
     /// Whether an election that has been due since `due` may begin.
     pub(crate) fn allows(&self, due: Instant) -> bool {
         let state = self.current();
         let steps = u32::try_from(state.episodes.len().saturating_sub(EPISODES_TOLERATED)).unwrap_or(DELAY_MAX);
-        let has_stalled = state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL);
+        let has_stalled = self.has_stalled(&state);
         due.elapsed() >= self.timeout * DELAY_MAX || (!has_stalled && due.elapsed() >= self.timeout * STEP * steps)
     }
 }

@@ -93,7 +93,8 @@ impl Witnessed {
     pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
         let (mut seen, now) = (self.0.lock(), Instant::now());
         seen.leader?;
-        let first = seen.election_due.filter(|(_, last)| now - *last < gap).map_or(now, |(first, _)| first);
+        let continues = |last: Instant| seen.heard.is_none_or(|heard| heard < last) || now - last < gap;
+        let first = seen.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
         seen.election_due = Some((first, now));
         Some(first)
     }
@@ -161,7 +162,10 @@ mod tests {
             assert_eq!(member.election_due(gap), first);
         }
         tokio::time::advance(gap).await;
-        assert_eq!(member.election_due(gap), Some(Instant::now()));
+        let second = Some(Instant::now());
+        assert_eq!(member.election_due(gap), second);
+        tokio::time::advance(2 * gap).await;
+        assert_eq!(member.election_due(gap), second, "the leader was not heard in between");
     }
 
     #[tokio::test(start_paused = true)]

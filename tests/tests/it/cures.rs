@@ -17,6 +17,9 @@ use crate::witnesses::verdict;
 const SHOWN_BY: &[(&str, Option<&str>)] = &[
     ("is killed", Some("each_instance_killed_once_under_transfers")),
     ("network is cut", Some("heals_without_an_operator")),
+    ("a majority of no replica set", Some("sends_clients_and_operators_to_the_others")),
+    ("loses large packets", Some("receives_no_large_packets_gives_up_its_leaderships")),
+    ("short of CPU time", Some("cause_no_election_and_a_warning")),
     ("serves nothing", Some("leads_and_serves_nobody_ends")),
     ("cannot reach each other", Some("serve_by_way_of_the_third")),
     ("majority of a replica set", Some("takes_only_its_own_rows_with_it")),
