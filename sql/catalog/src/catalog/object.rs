@@ -188,8 +188,9 @@ impl Table {
         self.uses.dedup();
     }
 
-    /// The OIDs of its triggers and policies.
-    pub(super) fn trigger_and_policy_oids(&self) -> impl Iterator<Item = u32> {
-        self.triggers.iter().map(|trigger| trigger.id).chain(self.policies.iter().map(|policy| policy.id))
+    /// The OIDs of its triggers, policies and memberships in publications.
+    pub(super) fn attachment_oids(&self) -> impl Iterator<Item = u32> {
+        let oids = self.triggers.iter().map(|trigger| trigger.id).chain(self.policies.iter().map(|policy| policy.id));
+        oids.chain(self.memberships.iter().map(|membership| membership.id))
     }
 }

@@ -233,7 +233,7 @@ impl Catalog {
                     self.relations.insert_mut((schema, index.name.clone(), index.id), RelationKind::Index);
                     self.parts.insert_mut(index.id, id);
                 }
-                table.trigger_and_policy_oids().for_each(|oid| self.parts.insert_mut(oid, id));
+                table.attachment_oids().for_each(|oid| self.parts.insert_mut(oid, id));
             }
             Object::Type(it) => self.types.insert_mut((it.shape.schema.id, it.shape.name.clone(), id), ()),
             Object::Routine(it) => self.routines.insert_mut((it.schema.id, it.name.clone(), id), ()),
@@ -270,7 +270,7 @@ impl Catalog {
                 self.relations.remove_mut(&(table.schema.id, index.name.clone(), index.id));
                 self.parts.remove_mut(&index.id);
             }
-            for oid in table.trigger_and_policy_oids() {
+            for oid in table.attachment_oids() {
                 self.parts.remove_mut(&oid);
             }
             for constraint in table.constraints() {
