@@ -37,7 +37,7 @@ impl Maintenance {
     /// Does one round, and returns the slots. Call it only if the database has a head, which its first slot creates.
     ///
     /// # Errors
-    /// Those of transactions. The next round continues the work.
+    /// Fails if one of its transactions fails. The next round continues the work.
     pub async fn run(&mut self, feed: &Feed, has_full_disk: bool) -> Result<Vec<SlotStatus>, Error> {
         let (head, is_capturing) = (feed.head().await?, feed.database.cached_catalog().captures_changes());
         let mut end = head.position;
@@ -115,7 +115,7 @@ impl Feed {
 /// `has_chunks`, records are not read. The floor is that of an epoch, so no rollback of the database can lower it.
 ///
 /// # Errors
-/// Those of reading at the epoch.
+/// Fails if the epoch cannot be read.
 pub async fn expired_ranges(
     past: &dyn Past,
     placement: Placement,

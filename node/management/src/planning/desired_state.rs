@@ -103,7 +103,7 @@ pub struct DatabaseDirectory {
     /// The sets that will never answer again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub successions: Vec<Succession>,
-    /// Those of them that lost no commit of a complete epoch: they were drained, or rolled back with all others.
+    /// The sets in `successions` that lost no commit of a complete epoch: drained, or rolled back with all others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub intact_sets: Vec<SetId>,
     /// Slots of those are still to be served again.

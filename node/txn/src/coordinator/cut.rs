@@ -32,7 +32,7 @@ const ATTEMPTS_MAX: usize = 10;
 #[derive(Debug)]
 pub(crate) struct Cut {
     pub(crate) snapshot: Timestamp,
-    /// What an element of each readable set must have applied to be read at the cut.
+    /// For each readable set, the log index that an element must have applied before it serves reads at the cut.
     pub(crate) indexes: BTreeMap<SetId, LogIndex>,
 }
 

@@ -52,7 +52,7 @@ pub struct PublishedTable {
 /// The columns by which a change names its old row; `I` names an index. Stored in the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaIdentity<I> {
-    /// Those of the primary key.
+    /// The columns of the primary key.
     #[default]
     Default,
     Full,
