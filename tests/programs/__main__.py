@@ -75,11 +75,13 @@ def prepare(program: str, server: servers.Server, ports: Ports) -> Iterator[Cont
         yield Context(database, install(program), folder, ports, cleanup)
 
 
-def run_checks(program: str, context: Context, logs: Path) -> dict[str, bool]:
+def run_checks(program: str, context: Context, logs: Path, *, on_grid: bool) -> dict[str, bool]:
     """Prints a line per check. Returns whether each passed, keyed by its line in passing.txt."""
     passed: set[Step] = set()
     results = {}
     for check in load_recipe(program).checks:
+        if check.needs_grid and not on_grid:
+            continue
         log = logs / f"{program}.{check.name}.log"
         log.unlink(missing_ok=True)
         started = time.monotonic()
@@ -110,7 +112,7 @@ def run_round_trips(arguments: argparse.Namespace, ports: Ports) -> int:
             log = arguments.logs / f"{program}.round-trip.log"
             log.unlink(missing_ok=True)
             with prepare(program, postgres, ports) as context:
-                failures += not all(run_checks(program, context, arguments.logs).values())
+                failures += not all(run_checks(program, context, arguments.logs, on_grid=False).values())
                 try:
                     round_trip.check(context.database, grid, postgres)
                 except HarnessError as error:
@@ -137,7 +139,7 @@ def main() -> int:
     ) as server:
         for program in arguments.programs:
             with prepare(program, server, ports) as context:
-                results |= run_checks(program, context, arguments.logs)
+                results |= run_checks(program, context, arguments.logs, on_grid=not arguments.postgres)
 
     passing = {check for check, passed in results.items() if passed}
     print(f"\n{len(passing)} of {len(results)} checks pass on {'PostgreSQL' if arguments.postgres else 'Quorate'}.")

@@ -62,6 +62,11 @@ class Context:
             process.service(command, log=log, ready=lambda: is_listening(port), env=self.environment)
         )
 
+    def follow(self, source: Database, *command: str | Path) -> contextlib.AbstractContextManager[None]:
+        """Runs a client of another database for the duration of a block."""
+        environment = self.environment | source.variables
+        return process.service(command, log=self.folder / "follow.log", ready=lambda: True, env=environment)
+
     def keep(self, resource: contextlib.AbstractContextManager[T]) -> T:
         """Enters a context manager, and leaves it after the program's last check."""
         return self._cleanup.enter_context(resource)
@@ -81,6 +86,7 @@ class Check:
     name: str
     step: Step
     after: Step | None
+    needs_grid: bool
 
 
 @dataclass
@@ -88,11 +94,14 @@ class Recipe:
     installer: Installer
     checks: list[Check] = field(default_factory=list)
 
-    def check(self, name: str, *, after: Step | None = None) -> Callable[[Step], Step]:
-        """A decorator that registers a check. passing.txt refers to the check by `name`."""
+    def check(self, name: str, *, after: Step | None = None, needs_grid: bool = False) -> Callable[[Step], Step]:
+        """A decorator that registers a check. passing.txt refers to the check by `name`.
+
+        A check that `needs_grid` is left out on PostgreSQL.
+        """
 
         def register(step: Step) -> Step:
-            self.checks.append(Check(name, step, after))
+            self.checks.append(Check(name, step, after, needs_grid))
             return step
 
         return register

@@ -2,9 +2,11 @@
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import tempfile
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -59,11 +61,33 @@ class Server(ABC):
     def _drop(self, name: str) -> None: ...
 
 
-class _Grid(Server):
-    def __init__(self, admin: Path, base_port: int, replica_sets: int) -> None:
+class Grid(Server):
+    """A grid of `quorate demo`, whose output is in `log`."""
+
+    def __init__(self, admin: Path, base_port: int, replica_sets: int, log: Path) -> None:
         super().__init__(Database(base_port, "demo"))
         self._admin = [str(admin), "--at", f"{HOST}:{base_port + 10}"]
         self._replica_sets = replica_sets
+        self._log = log
+
+    def sql_port(self, instance: int) -> int:
+        return self.maintenance.port + instance - 1
+
+    def kill(self, instance: int) -> None:
+        """Ends an instance with SIGKILL. The demo starts it again."""
+        pids = re.findall(rf"^instance{instance} .*?pid (\d+)", self._log.read_text(), re.MULTILINE)
+        os.kill(int(pids[-1]), signal.SIGKILL)
+
+    def redistribute(self, name: str, replica_sets: int) -> None:
+        """Returns when the rows have moved. The grid refuses the change while an instance is down."""
+        deadline = time.monotonic() + 60
+        while True:
+            try:
+                return self._administer("dbDistribute", name, f"--replica-sets={replica_sets}", "--apply")
+            except HarnessError:
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(0.5)
 
     def _create(self, name: str) -> None:
         self._administer("dbCreate", name, "--isolation=readCommitted", f"--replica-sets={self._replica_sets}")
@@ -88,7 +112,7 @@ class _Postgres(Server):
 
 
 @contextlib.contextmanager
-def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) -> Iterator[Server]:
+def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) -> Iterator[Grid]:
     """Runs `quorate demo`. Each new database gets `replica_sets` replica sets."""
     binary = binary.absolute()
     admin = binary.with_name("quorate-admin")
@@ -107,7 +131,7 @@ def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) ->
             ready=lambda: "ready" in log.read_text().splitlines(),
             env=client_environment(),
         ):
-            yield _Grid(admin, base_port, replica_sets)
+            yield Grid(admin, base_port, replica_sets, log)
 
 
 @contextlib.contextmanager

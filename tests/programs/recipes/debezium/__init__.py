@@ -1,7 +1,9 @@
 """Debezium's PostgreSQL connector in its embedded engine: a snapshot, changes, and a restart at the stored offset."""
 
+import functools
 import shutil
 
+from programs import failover
 from programs.harness.process import HarnessError
 from programs.installers import Pip
 from programs.recipe import Context, Recipe, expect_equal
@@ -45,3 +47,8 @@ def resume(context: Context) -> None:
     context.database.sql("DELETE FROM item WHERE id = 2")
     context.database.sql("TRUNCATE item")
     expect_equal(consume(context, 2), ["d 2|cake|None -", "t - -"], "the changes since the stored offset")
+
+
+@RECIPE.check("failover", needs_grid=True)
+def fail_over(context: Context) -> None:
+    failover.check(context, functools.partial(failover.script, context))

@@ -1,5 +1,11 @@
 """PostgreSQL 15 as a subscriber, and its pg_recvlogical."""
 
+import contextlib
+import functools
+import re
+from collections.abc import Iterator
+
+from programs import failover
 from programs.harness import servers
 from programs.installers import Preinstalled
 from programs.recipe import Context, Recipe, expect_equal
@@ -32,3 +38,22 @@ def receive(context: Context) -> None:
         insert = f'{{"action":"I","schema":"public","table":"note",{columns}}}'
         expect_equal(read().splitlines(), ['{"action":"B"}', insert, '{"action":"C"}'], "the stream")
     run("--drop-slot")
+
+
+@RECIPE.check("failover", needs_grid=True)
+def subscriber_fails_over(context: Context) -> None:
+    with servers.postgres(context.ports) as server, server.database("replica") as replica:
+        failover.check(context, functools.partial(failover.subscription, replica))
+
+
+@RECIPE.check("pg_recvlogical_failover", needs_grid=True)
+def receiver_fails_over(context: Context) -> None:
+    @contextlib.contextmanager
+    def consumer(source: servers.Database) -> Iterator[failover.Received]:
+        file = context.folder / "changes.txt"
+        file.touch()
+        options = [f"--slot={failover.SLOT}", "--create-slot", "--start", f"--file={file}"]
+        with context.follow(source, "pg_recvlogical", "--dbname", source.url, *options):
+            yield lambda: set(map(int, re.findall(r"INSERT: id\[integer\]:(-?\d+) ", file.read_text())))
+
+    failover.check(context, consumer)
