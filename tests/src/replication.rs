@@ -13,7 +13,12 @@ pub struct Replicator(Connection);
 impl Replicator {
     /// Connects as the superuser of an open grid.
     pub async fn connect(port: u16, database: &str) -> anyhow::Result<Replicator> {
-        let mut target: Target = format!("postgres://quorate@127.0.0.1:{port}/{database}").parse()?;
+        Replicator::open(&format!("postgres://quorate@127.0.0.1:{port}/{database}")).await
+    }
+
+    /// Connects as the URL says.
+    pub async fn open(url: &str) -> anyhow::Result<Replicator> {
+        let mut target: Target = url.parse()?;
         target.is_replication = true;
         Ok(Replicator(Connection::open(&target, 0).await?.0))
     }

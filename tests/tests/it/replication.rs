@@ -257,6 +257,27 @@ async fn tables_that_appear_while_the_first_slot_is_created_are_captured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_role_with_the_attribute_gets_a_replication_connection() {
+    let grid = crate::doors::secured(single()).await;
+    let mut session = grid.session(1);
+    let roles = "CREATE ROLE feeder LOGIN REPLICATION PASSWORD 'secret'; CREATE ROLE member LOGIN PASSWORD 'secret' \
+        IN ROLE feeder";
+    session.batch(roles).await.unwrap();
+    let port = grid.gateways().ports[0];
+    let login = async |role: &str| Replicator::open(&format!("postgres://{role}:secret@127.0.0.1:{port}/demo")).await;
+    let refusal = format!("{:#}", login("member").await.err().unwrap());
+    assert!(refusal.contains("replication role"), "{refusal}");
+    let mut consumer = login("feeder").await.unwrap();
+    consumer.run("IDENTIFY_SYSTEM").await.unwrap();
+
+    session.batch("ALTER ROLE feeder NOREPLICATION").await.unwrap();
+    let refusal = consumer.run("IDENTIFY_SYSTEM").await.unwrap_err().to_string();
+    assert!(refusal.starts_with("42501"), "{refusal}");
+    assert!(login("feeder").await.is_err());
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-long runs it"]
 async fn a_gigabyte_streams_in_little_memory_and_its_record_is_then_removed() {
     let (mut grid, mut session) =
