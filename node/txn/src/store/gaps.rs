@@ -1,8 +1,12 @@
-//! Ranges in which `rows` has nothing but deletions, so that scans need not walk them: the head of a table that is used as a queue, or all of one that was emptied.
-//! Compaction drops deletions only when nobody can read their past any more, and when it comes by.
+//! Gaps: ranges in which `rows` has almost nothing but deletions, so that scans need not walk them. Examples are the
+//! head of a table that is used as a queue, or all of one that was emptied. Compaction drops a deletion only when
+//! nobody can read its past any more.
 //!
-//! Gaps are in memory, and nothing is lost with them. A write cuts its key out of a gap before it is visible. A scan that has met many deletions in a row
-//! claims their range, goes through it again, and has a gap if no write has hit the claim meanwhile. No claim is made during a write.
+//! A gap lists its *exceptions*: the live rows in it, and the keys written since. A write adds its key to them before
+//! it is visible, and a scan looks up only those. A scan that has met mostly deletions claims their range, reads it
+//! again, and has a gap if no write has hit the claim meanwhile. No claim is made during a write.
+//!
+//! Gaps are in memory, and forgetting one is always safe.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
@@ -14,33 +18,73 @@ use parking_lot::Mutex;
 
 use super::StoreError;
 use super::kv::{Batch, Change, Cursor, Family, KeyRange, Kv, SeparateScans, Visitor};
+use super::page::after;
 use super::record::VersionHead;
 use crate::apply::next_key;
 use crate::clock::Timestamp;
 
 /// Fewer deletions are walked as quickly as they are jumped over.
 const DELETIONS_LEAST: usize = 64;
-/// One scan goes through no more of them again; the next one goes on from there.
+/// Looking up a row costs about as much as walking this many deletions. A new gap needs twice as many for each row.
+const LOOKUP_COST: usize = 8;
+/// One scan reads no more entries again; the next one goes on from there.
 const PROVEN_MAX: usize = 1 << 16;
 /// Beyond so many gaps the smallest is forgotten.
 const GAPS_MAX: usize = 1024;
-/// Two gaps become one only when both are so old: it serves no snapshot below its last deletion.
+/// The memory for the exceptions of all gaps of a store, and what one needs besides its key.
+const EXCEPTION_BYTES_MAX: usize = 2 << 20;
+const EXCEPTION_OVERHEAD: usize = 64;
+/// A scan fetches this many exceptions under one lock.
+const EXCEPTIONS_AT_ONCE: usize = 16;
+/// A gap serves no snapshot below its last deletion, so it absorbs only exceptions and neighbours of this age.
 const JOINED_AFTER: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Gap {
     end: Bytes,
     state: State,
     /// About how many it has.
     deletions: usize,
+    exceptions: Exceptions,
+}
+
+#[derive(Debug, Default)]
+struct Exceptions {
+    /// With the timestamp from which the key is deleted; `None` for a live row.
+    keys: BTreeMap<Bytes, Option<Timestamp>>,
+    live: usize,
+    bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// By the scan with this number.
     Claimed(u64),
-    /// All its deletions are visible from this timestamp on.
+    /// All entries but the exceptions are deletions that are visible from this timestamp on.
     Proven(Timestamp),
+}
+
+/// The part of a scan that comes next.
+struct Piece {
+    /// Where it ends, unless it is all of the scan.
+    border: Option<Bytes>,
+    access: Access,
+}
+
+enum Access {
+    /// Outside gaps, or in one that does not serve the snapshot.
+    Walk { is_between_gaps: bool },
+    /// Only these keys matter.
+    LookUp(Vec<Bytes>),
+}
+
+/// Consecutive entries of a walk. Deletions add to the score, and other entries take from it.
+#[derive(Default)]
+struct Run {
+    first: Vec<u8>,
+    last: Vec<u8>,
+    score: usize,
+    begins_walk: bool,
 }
 
 /// Of one store, all of whose writes go through it, one at a time.
@@ -56,6 +100,9 @@ struct Known {
     /// By their starts; none overlaps another.
     gaps: BTreeMap<Bytes, Gap>,
     claims: u64,
+    /// The sum of all [`Exceptions::bytes`].
+    exception_bytes: usize,
+    newest_deletion: Timestamp,
 }
 
 impl Gaps {
@@ -65,7 +112,7 @@ impl Gaps {
         if self.any.load(Ordering::SeqCst) {
             let mut known = self.known.lock();
             let puts = batch.changes().filter(|change| matches!(change, (Change::Put, Family::Rows, ..)));
-            puts.for_each(|(_, _, key, _)| known.cut_out(key));
+            puts.for_each(|(_, _, key, version)| known.note_write(key, version));
         }
         let written = write(batch);
         self.is_writing.store(false, Ordering::SeqCst);
@@ -102,15 +149,19 @@ impl Gaps {
             if rest.is_empty() {
                 return Ok(());
             }
-            let (border, state) = match self.any.load(Ordering::SeqCst) {
-                true => self.known.lock().first_piece(rest.clone(), range.reverse),
-                false => (None, None),
+            let Piece { border, access } = match self.any.load(Ordering::SeqCst) {
+                true => self.known.lock().first_piece(rest.clone(), range.reverse, snapshot),
+                false => Piece { border: None, access: Access::Walk { is_between_gaps: false } },
             };
-            let rest = KeyRange { start: Some(rest.start), end: Some(rest.end), ..range };
-            let piece = border.as_deref().map_or(rest, |border| rest.split(border).0);
-            let flow = match state {
-                Some(State::Proven(since)) if since <= snapshot => ControlFlow::Continue(()),
-                _ => self.walk(kv, rows, piece, snapshot, visit)?,
+            let flow = match access {
+                Access::LookUp(keys) => look_up(kv, &keys, visit)?,
+                Access::Walk { is_between_gaps } => {
+                    let rest = KeyRange { start: Some(rest.start), end: Some(rest.end), ..range };
+                    let piece = border.as_deref().map_or(rest, |border| rest.split(border).0);
+                    let (flow, candidate) = walk(rows, piece, is_between_gaps, snapshot, visit)?;
+                    candidate.map_or(Ok(()), |keys| self.prove(kv, keys, range.reverse))?;
+                    flow
+                }
             };
             if flow.is_break() || border.is_none() {
                 return Ok(());
@@ -119,83 +170,146 @@ impl Gaps {
         }
     }
 
-    /// Visits all entries of a range that has both ends, and looks into the longest run of deletions afterwards.
-    fn walk(
-        &self,
-        kv: &dyn Kv,
-        rows: &mut dyn Cursor,
-        range: KeyRange<'_>,
-        snapshot: Timestamp,
-        visit: Visitor<'_>,
-    ) -> Result<ControlFlow<()>, StoreError> {
-        // Its first and its last key, and how many deletions it has.
-        let [mut run, mut longest]: [(Vec<u8>, Vec<u8>, usize); 2] = Default::default();
-        let (mut met, mut leads, mut flow) = (0, false, ControlFlow::Continue(()));
-        rows.scan(range, &mut |key, version| {
-            met += 1;
-            if deleted_at(version).is_some_and(|at| at <= snapshot) {
-                if run.2 == 0 {
-                    key.clone_into(&mut run.0);
-                }
-                run.2 += 1;
-                if run.2 > longest.2 && run.2 >= DELETIONS_LEAST {
-                    longest.0.clone_from(&run.0);
-                    key.clone_into(&mut longest.1);
-                    (longest.2, leads) = (run.2, run.2 == met);
-                }
-            } else {
-                run.2 = 0;
-            }
-            flow = visit(key, version)?;
-            Ok(flow)
-        })?;
-        if let ((first, last, DELETIONS_LEAST..), Some(start), Some(end)) = (longest, range.start, range.end) {
-            // From the very beginning if it can, so that it touches the gap before it.
-            let copy = Bytes::copy_from_slice;
-            let keys = match range.reverse {
-                false => copy(if leads { start } else { &first })..next_key(&last),
-                true => copy(&last)..if leads { copy(end) } else { next_key(&first) },
-            };
-            self.prove(kv, keys, range.reverse)?;
-        }
-        Ok(flow)
-    }
-
-    /// Makes a gap of as much of the range as has only deletions, seen from its start, or in `reverse` from its end.
+    /// Makes a gap of the range, or of its first part in the direction of the scan.
     fn prove(&self, kv: &dyn Kv, keys: Range<Bytes>, reverse: bool) -> Result<(), StoreError> {
         let Some(claim) = self.known.lock().claim(&keys) else { return Ok(()) };
         self.any.store(true, Ordering::SeqCst);
         let (mut proven, mut since, mut deletions) = (keys.clone(), Timestamp::ZERO, 0);
-        let mut scanned = Ok(());
-        if !self.is_writing.load(Ordering::SeqCst) {
-            let range = KeyRange { start: Some(&keys.start), end: Some(&keys.end), reverse };
-            scanned = kv.scan(Family::Rows, range, &mut |key, version| {
-                match deleted_at(version).filter(|_| deletions < PROVEN_MAX) {
-                    Some(at) => {
-                        (since, deletions) = (since.max(at), deletions + 1);
-                        return Ok(ControlFlow::Continue(()));
+        let mut exceptions = Exceptions::default();
+        let range = KeyRange { start: Some(&keys.start), end: Some(&keys.end), reverse };
+        let scanned = (!self.is_writing.load(Ordering::SeqCst)).then(|| {
+            kv.scan(Family::Rows, range, &mut |key, version| {
+                if deletions >= PROVEN_MAX || exceptions.bytes >= EXCEPTION_BYTES_MAX / 4 {
+                    match reverse {
+                        true => proven.start = next_key(key),
+                        false => proven.end = Bytes::copy_from_slice(key),
                     }
-                    None if reverse => proven.start = next_key(key),
-                    None => proven.end = Bytes::copy_from_slice(key),
+                    return Ok(ControlFlow::Break(()));
                 }
-                Ok(ControlFlow::Break(()))
-            });
-        }
+                match deleted_at(version) {
+                    Some(at) => (since, deletions) = (since.max(at), deletions + 1),
+                    None => exceptions.insert(key, None),
+                }
+                Ok(ControlFlow::Continue(()))
+            })
+        });
         let mut known = self.known.lock();
         if known.gaps.get(&keys.start).is_some_and(|gap| gap.state == claim) {
-            known.gaps.remove(&keys.start);
-            if scanned.is_ok() {
-                known.add(proven.start, Gap { end: proven.end, state: State::Proven(since), deletions });
-                known.tidy(since.minus(JOINED_AFTER));
+            known.remove(&keys.start);
+            if matches!(scanned, Some(Ok(()))) && known.exception_bytes + exceptions.bytes <= EXCEPTION_BYTES_MAX {
+                known.exception_bytes += exceptions.bytes;
+                known.newest_deletion = known.newest_deletion.max(since);
+                let gap = Gap { end: proven.end, state: State::Proven(since), deletions, exceptions };
+                known.gaps.insert(proven.start, gap);
+                known.tidy();
             }
         }
-        scanned
+        scanned.unwrap_or(Ok(()))
     }
+}
+
+fn look_up(kv: &dyn Kv, keys: &[Bytes], visit: Visitor<'_>) -> Result<ControlFlow<()>, StoreError> {
+    // The visitor may use the store, so it gets a copy.
+    let mut version = Vec::new();
+    for key in keys {
+        if kv.get(Family::Rows, key, &mut |found| found.clone_into(&mut version))? && visit(key, &version)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Visits all entries of a range that has both ends. Also returns the part of it that is worth becoming a gap.
+fn walk(
+    rows: &mut dyn Cursor,
+    range: KeyRange<'_>,
+    is_between_gaps: bool,
+    snapshot: Timestamp,
+    visit: Visitor<'_>,
+) -> Result<(ControlFlow<()>, Option<Range<Bytes>>), StoreError> {
+    let (mut run, mut best) = (Run::default(), Run::default());
+    let (mut met, mut deletions, mut flow) = (0, 0, ControlFlow::Continue(()));
+    rows.scan(range, &mut |key, version| {
+        met += 1;
+        if deleted_at(version).is_some_and(|at| at <= snapshot) {
+            if run.score == 0 {
+                key.clone_into(&mut run.first);
+                run.begins_walk = met == 1;
+            }
+            (run.score, deletions) = (run.score + 1, deletions + 1);
+            if run.score > best.score && run.score >= DELETIONS_LEAST {
+                best.first.clone_from(&run.first);
+                key.clone_into(&mut best.last);
+                (best.score, best.begins_walk) = (run.score, run.begins_walk);
+            }
+        } else {
+            run.score = run.score.saturating_sub(2 * LOOKUP_COST);
+        }
+        flow = visit(key, version)?;
+        Ok(flow)
+    })?;
+    let (Some(start), Some(end), copy) = (range.start, range.end, Bytes::copy_from_slice) else {
+        return Ok((flow, None));
+    };
+    // Else each such remainder would cost all later scans an iterator.
+    if is_between_gaps && flow.is_continue() && met - deletions <= 1 + deletions / (2 * LOOKUP_COST) {
+        return Ok((flow, Some(copy(start)..copy(end))));
+    }
+    // From the very beginning if it can, so that it touches the gap before it.
+    let candidate = (best.score > 0).then(|| match range.reverse {
+        false => copy(if best.begins_walk { start } else { &best.first })..next_key(&best.last),
+        true => copy(&best.last)..if best.begins_walk { copy(end) } else { next_key(&best.first) },
+    });
+    Ok((flow, candidate))
 }
 
 /// From when on a version is visible, if it is a deletion.
 fn deleted_at(version: &[u8]) -> Option<Timestamp> {
     VersionHead::decode(version).filter(|head| head.deleted).map(|head| head.changed())
+}
+
+impl Exceptions {
+    fn insert(&mut self, key: &[u8], deleted: Option<Timestamp>) {
+        self.live += usize::from(deleted.is_none());
+        match self.keys.get_mut(key) {
+            Some(known) => self.live -= usize::from(std::mem::replace(known, deleted).is_none()),
+            None => {
+                self.keys.insert(Bytes::copy_from_slice(key), deleted);
+                self.bytes += key.len() + EXCEPTION_OVERHEAD;
+            }
+        }
+    }
+
+    fn append(&mut self, other: Exceptions) {
+        self.keys.extend(other.keys);
+        self.live += other.live;
+        self.bytes += other.bytes;
+    }
+}
+
+impl Gap {
+    /// The first exceptions in a range that the snapshot may see as rows. Absorbs the deletions up to `old` on the way.
+    fn exceptions_in(&mut self, keys: Range<&[u8]>, reverse: bool, [snapshot, old]: [Timestamp; 2]) -> Vec<Bytes> {
+        let (mut found, mut absorbed) = (Vec::new(), Vec::new());
+        let mut range = self.exceptions.keys.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));
+        while found.len() < EXCEPTIONS_AT_ONCE
+            && let Some((key, deleted)) = if reverse { range.next_back() } else { range.next() }
+        {
+            match deleted.filter(|at| *at <= snapshot) {
+                Some(at) if at <= old => absorbed.push((key.clone(), at)),
+                Some(_) => {}
+                None => found.push(key.clone()),
+            }
+        }
+        if let State::Proven(since) = &mut self.state {
+            for (key, at) in absorbed {
+                self.exceptions.keys.remove(&key);
+                self.exceptions.bytes -= key.len() + EXCEPTION_OVERHEAD;
+                (*since, self.deletions) = (at.max(*since), self.deletions + 1);
+            }
+        }
+        found
+    }
 }
 
 impl Known {
@@ -204,23 +318,33 @@ impl Known {
         self.gaps.range::<[u8], _>((Bound::Unbounded, bound)).next_back()
     }
 
-    /// Where the first piece of a scan ends, unless that is all of it, and its state if it is in a gap.
-    fn first_piece(&self, keys: Range<&[u8]>, reverse: bool) -> (Option<Bytes>, Option<State>) {
-        let (border, state) = if reverse {
-            match self.last(Bound::Excluded(keys.end)) {
-                Some((start, gap)) if *gap.end >= *keys.end => (Some(start), Some(gap.state)),
-                before => (before.map(|(_, gap)| &gap.end), None),
-            }
-        } else {
-            match self.last(Bound::Included(keys.start)) {
-                Some((_, gap)) if *gap.end > *keys.start => (Some(&gap.end), Some(gap.state)),
-                _ => {
-                    let mut behind = self.gaps.range::<[u8], _>((Bound::Excluded(keys.start), Bound::Unbounded));
-                    (behind.next().map(|(start, _)| start), None)
+    fn first_piece(&mut self, keys: Range<&[u8]>, reverse: bool, snapshot: Timestamp) -> Piece {
+        let inside = |border: &Bytes| (*keys.start < **border && **border < *keys.end).then(|| border.clone());
+        let bound = if reverse { Bound::Excluded(keys.end) } else { Bound::Included(keys.start) };
+        let old = self.newest_deletion.minus(JOINED_AFTER);
+        let before = self.gaps.range_mut::<[u8], _>((Bound::Unbounded, bound)).next_back();
+        let covers = |gap: &Gap| if reverse { *gap.end >= *keys.end } else { *gap.end > *keys.start };
+        let end_before = match before {
+            Some((start, gap)) if covers(gap) => {
+                let border = inside(if reverse { start } else { &gap.end });
+                if !matches!(gap.state, State::Proven(since) if since <= snapshot) {
+                    return Piece { border, access: Access::Walk { is_between_gaps: false } };
                 }
+                let bytes = gap.exceptions.bytes;
+                let found = gap.exceptions_in(keys.clone(), reverse, [snapshot, old]);
+                self.exception_bytes -= bytes - gap.exceptions.bytes;
+                let border = found.get(EXCEPTIONS_AT_ONCE - 1).map(|last| after(last, reverse)).or(border);
+                return Piece { border, access: Access::LookUp(found) };
             }
+            before => before.map(|(_, gap)| gap.end.clone()),
         };
-        (border.filter(|border| *keys.start < ***border && ***border < *keys.end).cloned(), state)
+        let (border, follows_gap) = if reverse {
+            (end_before.as_ref().and_then(inside), self.gaps.contains_key(keys.end))
+        } else {
+            let next = self.gaps.range::<[u8], _>((Bound::Excluded(keys.start), Bound::Unbounded)).next();
+            (next.and_then(|(start, _)| inside(start)), end_before.as_deref() == Some(keys.start))
+        };
+        Piece { access: Access::Walk { is_between_gaps: follows_gap && border.is_some() }, border }
     }
 
     /// `None` if a part of the range is taken.
@@ -230,36 +354,41 @@ impl Known {
         }
         self.claims += 1;
         let state = State::Claimed(self.claims);
-        self.gaps.insert(keys.start.clone(), Gap { end: keys.end.clone(), state, deletions: 0 });
+        let gap = Gap { end: keys.end.clone(), state, deletions: 0, exceptions: Exceptions::default() };
+        self.gaps.insert(keys.start.clone(), gap);
         Some(state)
     }
 
-    fn add(&mut self, start: Bytes, gap: Gap) {
-        if gap.deletions >= DELETIONS_LEAST && start < gap.end {
-            self.gaps.insert(start, gap);
+    fn remove(&mut self, start: &[u8]) {
+        self.exception_bytes -= self.gaps.remove(start).map_or(0, |gap| gap.exceptions.bytes);
+    }
+
+    fn note_write(&mut self, key: &[u8], version: &[u8]) {
+        let before = self.gaps.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        let Some((start, gap)) = before.filter(|(_, gap)| *key < *gap.end) else { return };
+        let (deleted, bytes) = (deleted_at(version), gap.exceptions.bytes);
+        gap.exceptions.insert(key, deleted);
+        self.exception_bytes += gap.exceptions.bytes - bytes;
+        self.newest_deletion = self.newest_deletion.max(deleted.unwrap_or(Timestamp::ZERO));
+        let is_dense = gap.exceptions.live > 1 + gap.deletions / LOOKUP_COST;
+        if is_dense || matches!(gap.state, State::Claimed(_)) || self.exception_bytes > EXCEPTION_BYTES_MAX {
+            let start = start.clone();
+            self.remove(&start);
         }
     }
 
-    fn cut_out(&mut self, key: &[u8]) {
-        let Some((start, gap)) = self.last(Bound::Included(key)).filter(|(_, gap)| *key < *gap.end) else { return };
-        let (start, half) = (start.clone(), Gap { deletions: gap.deletions / 2, ..gap.clone() });
-        self.gaps.remove(&start);
-        if self.gaps.len() < GAPS_MAX {
-            self.add(start, Gap { end: Bytes::copy_from_slice(key), ..half.clone() });
-            self.add(next_key(key), half);
-        }
-    }
-
-    /// Joins neighbours whose deletions are all at or below `old`, and keeps to the bound.
-    fn tidy(&mut self, old: Timestamp) {
+    /// Joins old neighbours, and keeps to the bound.
+    fn tidy(&mut self) {
+        let old = self.newest_deletion.minus(JOINED_AFTER);
         let mut kept: Vec<(Bytes, Gap)> = Vec::with_capacity(self.gaps.len());
         for (start, gap) in std::mem::take(&mut self.gaps) {
             if let Some((_, before)) = kept.last_mut().filter(|(_, before)| before.end == start)
                 && let (State::Proven(one), State::Proven(other)) = (before.state, gap.state)
                 && one.max(other) <= old
             {
-                let (state, deletions) = (State::Proven(one.max(other)), before.deletions + gap.deletions);
-                *before = Gap { end: gap.end, state, deletions };
+                (before.end, before.state) = (gap.end, State::Proven(one.max(other)));
+                before.deletions += gap.deletions;
+                before.exceptions.append(gap.exceptions);
             } else {
                 kept.push((start, gap));
             }
@@ -267,127 +396,11 @@ impl Known {
         if kept.len() > GAPS_MAX
             && let Some(smallest) = (0..kept.len()).min_by_key(|at| kept[*at].1.deletions)
         {
-            kept.remove(smallest);
+            self.exception_bytes -= kept.remove(smallest).1.exceptions.bytes;
         }
         self.gaps = kept.into_iter().collect();
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::protocol::TxnId;
-    use crate::sim::rng::Rng;
-    use crate::store::kv::{MemoryDisk, MemoryKv};
-
-    struct Table {
-        kv: MemoryKv,
-        gaps: Gaps,
-        milliseconds: Cell<u64>,
-    }
-
-    impl Table {
-        fn new() -> Table {
-            let kv = MemoryKv::open(&MemoryDisk::new(), &Arc::default());
-            Table { kv, gaps: Gaps::default(), milliseconds: Cell::new(0) }
-        }
-
-        fn ago(&self, milliseconds: u64) -> Timestamp {
-            Timestamp(self.milliseconds.get().saturating_sub(milliseconds) << 16)
-        }
-
-        fn write(&self, rows: Range<usize>, deleted: bool) {
-            self.milliseconds.update(|now| now + 10);
-            let version = VersionHead::single(self.ago(0), TxnId(1), deleted).encode((!deleted).then_some(b"row"));
-            let mut batch = Batch::default();
-            rows.for_each(|row| batch.put(Family::Rows, row.to_be_bytes(), &version));
-            self.gaps.around(batch, |batch| self.kv.write(batch)).unwrap();
-        }
-
-        /// The first keys that matter at the snapshot, and how many entries were met.
-        fn scan(
-            &self,
-            gaps: &Gaps,
-            rows: Range<usize>,
-            reverse: bool,
-            at: Timestamp,
-            most: usize,
-        ) -> (Vec<Vec<u8>>, usize) {
-            let (start, end, mut keys, mut met) = (rows.start.to_be_bytes(), rows.end.to_be_bytes(), Vec::new(), 0);
-            let range = KeyRange { start: Some(&start), end: Some(&end), reverse };
-            let mut visit = |key: &[u8], version: &[u8]| {
-                met += 1;
-                keys.extend(deleted_at(version).is_none_or(|since| since > at).then(|| key.to_vec()));
-                Ok(if keys.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-            };
-            gaps.scan(&self.kv, range, at, &mut visit).unwrap();
-            (keys, met)
-        }
-    }
-
-    #[test]
-    fn the_head_of_a_queue_is_found_without_walking_its_past() {
-        const JOBS: usize = 20_000;
-        for reverse in [false, true] {
-            let table = Table::new();
-            table.write(0..JOBS, false);
-            for done in 0..JOBS {
-                let (head, met) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(0), 1);
-                let job = if reverse { JOBS - 1 - done } else { done };
-                assert!(head == [job.to_be_bytes()] && met <= DELETIONS_LEAST + 1, "{met} entries for job {done}");
-                let (_, met) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(100), 1);
-                assert!(met <= 2 * DELETIONS_LEAST, "{met} entries at a snapshot that is a little older");
-                table.write(job..job + 1, true);
-            }
-            assert!(table.gaps.known.lock().gaps.len() < 5);
-        }
-    }
-
-    #[test]
-    fn only_deletions_that_the_snapshot_sees_are_left_out() {
-        let (random, table, mut spared) = (Rng::new(3), Table::new(), 0);
-        let rows = |most| {
-            let start = random.below(2000);
-            start..start + random.within(1, most)
-        };
-        for _ in 0..3000 {
-            match random.below(10) {
-                0 => table.write(rows(600), true),
-                1 => table.write(rows(2), random.chance(30)),
-                _ => {}
-            }
-            let (rows, reverse, at) = (rows(1000), random.chance(50), table.ago(*random.pick(&[0, 0, 30, 2000])));
-            let most = *random.pick(&[1, 3, usize::MAX]);
-            let (plain, all) = table.scan(&Gaps::default(), rows.clone(), reverse, at, most);
-            let (found, met) = table.scan(&table.gaps, rows, reverse, at, most);
-            assert_eq!(found, plain);
-            spared += all - met;
-        }
-        assert!(spared > 100_000, "{spared}");
-    }
-
-    #[test]
-    fn a_row_that_comes_while_its_neighbours_are_looked_at_is_not_lost() {
-        let table = Table::new();
-        table.write(0..500, true);
-        let mut batch = Batch::default();
-        batch.put(
-            Family::Rows,
-            7usize.to_be_bytes(),
-            VersionHead::single(table.ago(0), TxnId(2), false).encode(Some(b"")),
-        );
-        table.gaps.around(batch, |batch| {
-            assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0.len(), 0);
-            table.kv.write(batch).unwrap();
-        });
-        assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0, [7usize.to_be_bytes()]);
-
-        let keys = Bytes::copy_from_slice(&8usize.to_be_bytes())..Bytes::copy_from_slice(&500usize.to_be_bytes());
-        table.gaps.known.lock().claim(&keys).unwrap();
-        table.write(100..101, false);
-        assert!(table.gaps.known.lock().gaps.is_empty(), "the claim is void");
-    }
-}
+mod tests;

@@ -1,0 +1,143 @@
+use std::cell::Cell;
+use std::sync::Arc;
+
+use super::*;
+use crate::protocol::TxnId;
+use crate::sim::rng::Rng;
+use crate::store::kv::{MemoryDisk, MemoryKv};
+
+struct Table {
+    kv: MemoryKv,
+    gaps: Gaps,
+    milliseconds: Cell<u64>,
+}
+
+impl Table {
+    fn new() -> Table {
+        let kv = MemoryKv::open(&MemoryDisk::new(), &Arc::default());
+        Table { kv, gaps: Gaps::default(), milliseconds: Cell::new(0) }
+    }
+
+    fn ago(&self, milliseconds: u64) -> Timestamp {
+        Timestamp(self.milliseconds.get().saturating_sub(milliseconds) << 16)
+    }
+
+    fn write(&self, rows: Range<usize>, deleted: bool) {
+        self.milliseconds.update(|now| now + 10);
+        let version = VersionHead::single(self.ago(0), TxnId(1), deleted).encode((!deleted).then_some(b"row"));
+        let mut batch = Batch::default();
+        rows.for_each(|row| batch.put(Family::Rows, row.to_be_bytes(), &version));
+        self.gaps.around(batch, |batch| self.kv.write(batch)).unwrap();
+    }
+
+    /// The first keys that matter at the snapshot, and how many entries were met.
+    fn scan(
+        &self,
+        gaps: &Gaps,
+        rows: Range<usize>,
+        reverse: bool,
+        at: Timestamp,
+        most: usize,
+    ) -> (Vec<Vec<u8>>, usize) {
+        let (start, end, mut keys, mut met) = (rows.start.to_be_bytes(), rows.end.to_be_bytes(), Vec::new(), 0);
+        let range = KeyRange { start: Some(&start), end: Some(&end), reverse };
+        let mut visit = |key: &[u8], version: &[u8]| {
+            met += 1;
+            keys.extend(deleted_at(version).is_none_or(|since| since > at).then(|| key.to_vec()));
+            Ok(if keys.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        };
+        gaps.scan(&self.kv, range, at, &mut visit).unwrap();
+        (keys, met)
+    }
+}
+
+#[test]
+fn the_head_of_a_queue_is_found_without_walking_its_past() {
+    const JOBS: usize = 20_000;
+    for reverse in [false, true] {
+        let table = Table::new();
+        table.write(0..JOBS, false);
+        for done in 0..JOBS {
+            let (head, met) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(0), 1);
+            let job = if reverse { JOBS - 1 - done } else { done };
+            assert!(head == [job.to_be_bytes()] && met <= DELETIONS_LEAST + 1, "{met} entries for job {done}");
+            let (_, met) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(100), 1);
+            assert!(met <= 2 * DELETIONS_LEAST, "{met} entries at a snapshot that is a little older");
+            table.write(job..job + 1, true);
+        }
+        assert!(table.gaps.known.lock().gaps.len() < 5);
+    }
+}
+
+#[test]
+fn jobs_that_arrive_among_the_finished_ones_do_not_make_scans_longer() {
+    const PLACES: usize = 10_000_000;
+    for reverse in [false, true] {
+        let (random, table, mut costs) = (Rng::new(7), Table::new(), Vec::new());
+        for _ in 0..200 {
+            (0..50).map(|_| random.below(PLACES)).for_each(|job| table.write(job..job + 1, false));
+            let (jobs, met) = table.scan(&table.gaps, 0..PLACES, reverse, table.ago(0), usize::MAX);
+            assert!(jobs.len() >= 49 && jobs.len() <= 50, "{}", jobs.len());
+            costs.push(met);
+            for job in jobs.into_iter().map(|key| usize::from_be_bytes(key.try_into().unwrap())) {
+                table.write(job..job + 1, true);
+            }
+        }
+        assert!(costs[100..].iter().all(|met| *met < 300), "{costs:?}");
+        assert!(table.gaps.known.lock().gaps.len() < 10);
+    }
+}
+
+#[test]
+fn a_gap_that_fills_with_rows_is_forgotten() {
+    let table = Table::new();
+    table.write(0..500, true);
+    table.scan(&table.gaps, 0..500, false, table.ago(0), 1);
+    assert_eq!(table.gaps.known.lock().gaps.len(), 1);
+    table.write(0..100, false);
+    let known = table.gaps.known.lock();
+    assert_eq!((known.gaps.len(), known.exception_bytes), (0, 0));
+}
+
+#[test]
+fn only_deletions_that_the_snapshot_sees_are_left_out() {
+    let (random, table, mut spared) = (Rng::new(3), Table::new(), 0);
+    let rows = |most| {
+        let start = random.below(2000);
+        start..start + random.within(1, most)
+    };
+    for _ in 0..3000 {
+        match random.below(10) {
+            0 => table.write(rows(600), true),
+            1..4 => table.write(rows(2), random.chance(30)),
+            _ => {}
+        }
+        let (rows, reverse, at) = (rows(1000), random.chance(50), table.ago(*random.pick(&[0, 0, 30, 2000])));
+        let most = *random.pick(&[1, 3, usize::MAX]);
+        let (plain, all) = table.scan(&Gaps::default(), rows.clone(), reverse, at, most);
+        let (found, met) = table.scan(&table.gaps, rows, reverse, at, most);
+        assert_eq!(found, plain);
+        spared += all - met;
+        let known = table.gaps.known.lock();
+        assert_eq!(known.exception_bytes, known.gaps.values().map(|gap| gap.exceptions.bytes).sum::<usize>());
+    }
+    assert!(spared > 100_000, "{spared}");
+}
+
+#[test]
+fn a_row_that_comes_while_its_neighbours_are_looked_at_is_not_lost() {
+    let table = Table::new();
+    table.write(0..500, true);
+    let mut batch = Batch::default();
+    batch.put(Family::Rows, 7usize.to_be_bytes(), VersionHead::single(table.ago(0), TxnId(2), false).encode(Some(b"")));
+    table.gaps.around(batch, |batch| {
+        assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0.len(), 0);
+        table.kv.write(batch).unwrap();
+    });
+    assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0, [7usize.to_be_bytes()]);
+
+    let keys = Bytes::copy_from_slice(&8usize.to_be_bytes())..Bytes::copy_from_slice(&500usize.to_be_bytes());
+    table.gaps.known.lock().claim(&keys).unwrap();
+    table.write(100..101, false);
+    assert!(table.gaps.known.lock().gaps.is_empty(), "the claim is void");
+}
