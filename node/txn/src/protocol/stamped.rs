@@ -37,6 +37,11 @@ pub(crate) fn stamp(key: &mut Bytes, commit: Timestamp) {
     }
 }
 
+/// Whether a key is that of a row which the transaction with this commit timestamp has stamped.
+pub(crate) fn has_stamp(key: &[u8], commit: Timestamp) -> bool {
+    key.strip_prefix(&STAMPED_PREFIX).is_some_and(|rest| rest.starts_with(&commit.0.to_be_bytes()))
+}
+
 /// Whether a prepared write could get a key in this range.
 pub(crate) fn may_hold_stamped(span: &Span) -> bool {
     span.end.as_ref().is_some_and(|end| end[..] > STAMPED_PREFIX[..] && span.start[..] < AFTER_STAMPED[..])

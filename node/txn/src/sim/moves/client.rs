@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::feed::{RECORDS_END, record_key, slot_of_record};
 use super::{EVERYWHERE, Grid, MAP, SLOTS, TABLE, VERSION, key_of, number_in};
 use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError};
 use crate::distribution::{Map, Slot};
@@ -37,6 +38,10 @@ pub(super) struct Session {
     txn: Transaction,
     /// It saw what no single state explains; so it must not commit.
     torn: Option<String>,
+}
+
+fn range(start: Bytes, end: Bytes) -> ScanRange {
+    ScanRange { start, end, reverse: false, rows_max: 100, bytes_max: 1 << 20, program: None, condition: None }
 }
 
 pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
@@ -128,10 +133,45 @@ impl Session {
             self.read_at(set, key, world.has(Feature::Locks) && rng.chance(50)).await?;
             tokio::time::sleep(rng.ms(0, *rng.pick(&[0, 0, 100]))).await;
         }
-        for key in rng.sample(&keys, rng.within(0, 3)) {
-            self.write(key, rng.chance(85).then_some(self.number)).await?;
+        let written = rng.sample(&keys, rng.within(0, 3));
+        for key in &written {
+            self.write(*key, rng.chance(85).then_some(self.number)).await?;
+        }
+        if let Some(slot) = written.first().map(|key| key % SLOTS).filter(|_| world.has(Feature::Epochs)) {
+            self.put(slot, record_key(slot, self.number), Some(self.number)).await?;
         }
         Ok(())
+    }
+
+    /// Reads the rows, and the change records from `start` on, in one snapshot. Returns the reader's number, and each
+    /// record's writer.
+    pub(super) async fn read_records(
+        grid: &Arc<Grid>,
+        gateway: usize,
+        start: Bytes,
+    ) -> Option<(u32, BTreeMap<Bytes, u32>)> {
+        let mut session = Session::begin(grid, gateway).await;
+        let (number, known, mut records) = (session.number, session.known.clone(), BTreeMap::new());
+        let done = async {
+            if !session.txn.take_cut(&known.map.participants()).await? {
+                return Err(TxnError::conflict());
+            }
+            for set in known.map.complete() {
+                let mut next = Some(start.clone());
+                while let Some(start) = next {
+                    let page = session.txn.scan(set, &range(start, RECORDS_END)).await?;
+                    for (key, value) in page.rows {
+                        if session.owner(slot_of_record(&key))? == set {
+                            records.extend(writer_of(Some(&value)).map(|writer| (key, writer)));
+                        }
+                    }
+                    next = page.resume;
+                }
+            }
+            session.scan().await
+        };
+        let done = done.await;
+        session.end(done).await.then_some((number, records))
     }
 
     async fn only_scan(&mut self) -> Result<(), TxnError> {
@@ -177,16 +217,7 @@ impl Session {
         let owners = (0..SLOTS).map(|key| self.owner(key)).collect::<Result<Vec<_>, _>>()?;
         for set in known.map.complete() {
             self.visits(set);
-            let (start, end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
-            let range = ScanRange {
-                start,
-                end,
-                reverse: false,
-                rows_max: 100,
-                bytes_max: 1 << 20,
-                program: None,
-                condition: None,
-            };
+            let range = range(Bytes::from_static(b"k"), Bytes::from_static(b"l"));
             let sifts = known.map.has_strays(set) && !self.grid.world.broken.strays;
             for (key, value) in self.txn.scan(set, &range).await?.rows {
                 let key = usize::from(key[1]);
@@ -200,6 +231,13 @@ impl Session {
     }
 
     async fn write(&mut self, key: Key, value: Value) -> Result<(), TxnError> {
+        self.put(key, key_of(key), value).await?;
+        self.grid.world.history.lock()[self.number as usize - 1].writes.insert(key, value);
+        Ok(())
+    }
+
+    /// Writes `bytes` in the sets that hold `key`.
+    async fn put(&mut self, key: Key, bytes: Bytes, value: Value) -> Result<(), TxnError> {
         let map = &self.known.map;
         let sets: Vec<SetId> = match key {
             EVERYWHERE => map.participants(),
@@ -211,10 +249,9 @@ impl Session {
         for set in sets {
             self.visits(set);
             self.txn
-                .put(set, key_of(key), value.map(|value| Bytes::copy_from_slice(&value.to_be_bytes())), false)
+                .put(set, bytes.clone(), value.map(|value| Bytes::copy_from_slice(&value.to_be_bytes())), false)
                 .await?;
         }
-        self.grid.world.history.lock()[self.number as usize - 1].writes.insert(key, value);
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 
 mod backfill;
 mod client;
+mod feed;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +85,7 @@ struct Grid {
     /// Copies may lag this far.
     retention: Duration,
     hands: Mutex<JoinSet<()>>,
+    feed: Mutex<feed::Feed>,
 }
 
 /// The process that runs a mover; it dies with this.
@@ -123,7 +125,8 @@ impl Schema for Manager {
 
     fn extents(&self, _: &CatalogRows) -> Result<Vec<Extent>, TxnError> {
         let extent = |first: u8, slot_of| Extent { start: vec![first].into(), end: vec![first + 1].into(), slot_of };
-        Ok(vec![extent(b'd', None), extent(b'k', Some(Box::new(|key, _| Ok(key[1].into()))))])
+        let rows = [extent(b'd', None), extent(b'k', Some(Box::new(|key, _| Ok(key[1].into()))))];
+        Ok(rows.into_iter().chain(self.0.world.has(Feature::Epochs).then(feed::extent)).collect())
     }
 
     async fn mend(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
@@ -156,6 +159,7 @@ impl Grid {
             known: [Mutex::new(known.clone()), Mutex::new(known)],
             trails: Mutex::default(),
             hands: Mutex::default(),
+            feed: Mutex::default(),
             first,
             world,
         })
@@ -301,6 +305,7 @@ impl Grid {
         let mut others = JoinSet::new();
         (2..rng.within(3, 4)).for_each(|seat| drop(others.spawn(self.clone().manage(seat))));
         others.spawn(self.clone().tidy());
+        let consumer = tokio::spawn(self.clone().consume());
         let spawn = |gateway| (gateway, tokio::spawn(client::work(self.clone(), gateway)));
         let mut clients: Vec<_> = [0, 1, rng.below(2)].map(spawn).into();
         for _ in 0..rng.within(1, 3) {
@@ -320,12 +325,13 @@ impl Grid {
                 .map_err(|_| "a client waits for ever")?
                 .map_err(|_| "a client panicked")?;
         }
+        consumer.abort();
         world.heal();
         let end = async {
             while self.model.lock().goal.is_some() {
                 sleep(Duration::from_millis(50)).await;
             }
-            while !Session::read_everything(self).await {
+            while !Session::read_everything(self).await || !self.advance_feed(0).await {
                 sleep(Duration::from_millis(50)).await;
             }
             while world.gateways.iter().any(|gateway| gateway.lock().unfinished() > 0) {
@@ -338,7 +344,7 @@ impl Grid {
         while let Some(ended) = self.hands.lock().try_join_next().or_else(|| others.try_join_next()) {
             ended.map_err(|_| "an invariant is broken")?;
         }
-        self.verdict()
+        self.verdict().and_then(|()| self.check_feed())
     }
 }
 
@@ -375,7 +381,7 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 fn every_rule_of_moves_and_losses_left_out_is_noticed() {
     use {Deed::*, Feature::*};
     type Canary = (&'static str, u64, &'static [Feature], &'static [Deed], fn(&mut Broken));
-    let canaries: [Canary; 11] = [
+    let canaries: [Canary; 12] = [
         ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
         ("16: scans pass over strays", 10, &[], &[Resize], |b| b.strays = true),
         ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.announce = true),
@@ -387,6 +393,7 @@ fn every_rule_of_moves_and_losses_left_out_is_noticed() {
         ("18: an orphan is sealed", 342, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
         ("18: all who are left are heard", 366, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
         ("19: commits are kept for copies that lag", 26, &[], &[Revive], |b| b.element.keep = true),
+        ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |b| b.element.stamps = true),
     ];
     let mut missed = Vec::new();
     for (rule, seed, features, deeds, leave_out) in canaries {
