@@ -141,5 +141,7 @@ metrics! {
             "Age of the oldest unresolved prepared transaction, in seconds.";
         ELEMENT_SIZE: gauge quorate_element_size_bytes(database, replica_set, element)
             "Size of the element's data files, in bytes.";
+        ELEMENT_DEAD: gauge quorate_element_dead_bytes(database, replica_set, element)
+            "Estimate of the expired rows and row versions in those files, in bytes.";
     }
 }

@@ -202,6 +202,10 @@ impl<'a> Taker<'a> {
         if let Some(resumed) = self.resume_pending(sequence, base.is_some()).await? {
             return Ok(resumed);
         }
+        // The database tracks changed keys only during a hold, so the first one has to begin before its epoch.
+        if base.is_none() && self.kind != Kind::Full {
+            self.source.hold(&[&self.source.create_epoch().await?]).await?;
+        }
         self.fill(self.begin(sequence, base.as_ref(), self.source.create_epoch().await?).await?).await
     }
 

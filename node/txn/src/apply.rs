@@ -19,7 +19,7 @@ use crate::clock::Timestamp;
 use crate::codec::Malformed;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::element::Breaks;
-use crate::protocol::stamped::stamp;
+use crate::protocol::stamped::{has_stamp, stamp};
 use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended, is_system_key};
 use crate::store::kv::{Batch, Family, Put};
 use crate::store::ledger::Listed;
@@ -474,6 +474,7 @@ impl<'a> Applier<'a> {
             return Applied::Declined;
         }
         self.batch.put_ledger(&self.replicated.ledger);
+        self.replicated.adjust_journal(&mut self.batch);
         self.effects.push(Effect::Ledger);
         Applied::Done
     }
@@ -553,11 +554,12 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Puts the old version of a key into history, unless it is the new one: then `false`.
+    /// Puts the old version of a key into history. `false` if the new one is there already.
     fn supersede(&mut self, key: &[u8], old: &[u8], head: VersionHead) -> Result<bool, Fatal> {
         let before = VersionHead::decode(old).ok_or_else(|| self.store.malformed(Family::Rows))?;
         if before.prepare >= head.prepare {
-            if before.txn == head.txn && before.prepare == head.prepare {
+            // An intent does not guard a stamped key, so a move can bring the row from a set that resolved it earlier.
+            if (before.txn == head.txn && before.prepare == head.prepare) || has_stamp(key, head.commit) {
                 return Ok(false);
             }
             if !self.breaks.any() {
@@ -580,6 +582,7 @@ impl<'a> Applier<'a> {
     fn put_version(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) {
         let put = self.batch.put_with(Family::Rows, |out| out.extend_from_slice(key), |out| head.encode_to(value, out));
         self.rows.insert(key.clone(), put);
+        self.replicated.add_to_journal(&mut self.batch, key, head.commit);
     }
 
     fn invariant(&self, what: String) -> Fatal {

@@ -98,8 +98,8 @@ impl Overseer for Recovered {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_backup_before_a_loss_is_kept_until_an_operator_deletes_it() {
-    // The second replica set is evicted after epoch 2. It is known by its id, or only by the time.
-    for losses in [Losses { sets: vec![2], times_ms: vec![] }, Losses { sets: vec![3], times_ms: vec![2] }] {
+    // The second replica set is evicted after epoch 3. It is known by its id, or only by the time.
+    for losses in [Losses { sets: vec![2], times_ms: vec![] }, Losses { sets: vec![3], times_ms: vec![3] }] {
         let ((bucket, repository, database), overseer) = (setup(), Recovered(losses));
         database.now.lock().sets = vec![1, 2];
         for (run, kind) in (0..).zip([Kind::Incremental, Kind::Full, Kind::Incremental]) {
@@ -110,10 +110,10 @@ async fn the_last_backup_before_a_loss_is_kept_until_an_operator_deletes_it() {
             Taker::new(&repository, &database, &overseer, (run, Kind::Full, KEEP_ONE)).take().await.unwrap();
         }
         let names = repository.list().await.unwrap();
-        assert_eq!(Vec::from_iter(names.iter().map(|name| name.epoch)), [1, 2, 5]);
+        assert_eq!(Vec::from_iter(names.iter().map(|name| name.epoch)), [2, 3, 6]);
         assert_eq!(verify(&repository, names[1]).await, Ok(()));
 
-        assert_eq!(repository.delete_backups(None, Some(2), false).await.unwrap(), [], "epoch 2 needs its chain");
+        assert_eq!(repository.delete_backups(None, Some(3), false).await.unwrap(), [], "epoch 3 needs its chain");
         assert_eq!(repository.delete_backups(None, Some(99), true).await.unwrap(), names[..2]);
         assert_eq!(repository.delete_backups(None, Some(99), false).await.unwrap(), names[..2]);
         assert_eq!(bucket.keys("shop"), bucket.keys("/0000000006-"));

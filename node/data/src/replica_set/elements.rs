@@ -266,6 +266,7 @@ impl Elements {
         role.clone_into(&mut details.role);
         details.term = group.current_term();
         details.applied = replica.applied;
+        details.dead_bytes = element.replica().dead_bytes();
         details.last = group.last_index();
         details.prepared = u32::try_from(replica.prepared).unwrap_or(u32::MAX);
         details.prepared_ms = u64::try_from(replica.prepared_for.as_millis()).unwrap_or(u64::MAX);

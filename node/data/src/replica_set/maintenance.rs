@@ -99,7 +99,7 @@ impl Maintenance {
             element.replica().tick();
             self.steer(element, &group, order, confirmed, context).await;
         }
-        self.flush(group, order, context);
+        self.flush(group, element.replica().is_flush_due(), order, context);
         self.compaction.look(element, &context.disk).await;
     }
 
@@ -155,7 +155,7 @@ impl Maintenance {
         }
     }
 
-    fn flush(&mut self, group: Group, order: &DesiredElement, context: &ElementContext) {
+    fn flush(&mut self, group: Group, is_urgent: bool, order: &DesiredElement, context: &ElementContext) {
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
         let (interval, bytes) = match context.disk.space_level() {
             SpaceLevel::Ample => (FLUSH_INTERVAL, u64::MAX),
@@ -163,7 +163,7 @@ impl Maintenance {
                 (TIGHT_FLUSH_INTERVAL, context.disk.reserve() / TIGHT_RETENTION_SHARE)
             }
         };
-        if !flushing && due(&mut self.flushed_at, interval.min(context.log_retention_time)) {
+        if !flushing && (is_urgent || due(&mut self.flushed_at, interval.min(context.log_retention_time))) {
             let (element, directory) = (order.element, context.directory.element(order.element));
             let retention = self.retention.get_or_insert_with(|| Retention::load(&directory));
             let positions = self.positions.clone();

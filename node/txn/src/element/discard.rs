@@ -103,11 +103,7 @@ impl ReplicaSet {
         let _reclaiming = self.reclaiming.lock();
         let discarded = std::mem::take(&mut self.state.lock().discarded);
         let is_whole = Cell::new(true);
-        let may_write = &|bytes| {
-            let may = !self.closed.load(Ordering::Acquire) && has_room(bytes);
-            is_whole.set(is_whole.get() && may);
-            may
-        };
+        let may_write = &self.permission(has_room, &is_whole);
         let compact = |family, dead| self.store.kv().reclaim(Reclaim { family, dead, may_write });
         let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
         let replicated = self.replicated.lock().clone();
@@ -134,6 +130,28 @@ impl ReplicaSet {
             self.fatal(error);
         }
         is_whole.get()
+    }
+
+    /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_room` is as
+    /// for [`ReplicaSet::reclaim`]. Returns whether it has come to the end of the store, and left nothing out.
+    pub fn sweep(&self, has_room: &dyn Fn(u64) -> bool) -> bool {
+        let (_reclaiming, is_whole) = (self.reclaiming.lock(), Cell::new(true));
+        let swept = self.store.kv().sweep(&self.permission(has_room, &is_whole));
+        swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_whole.get()
+    }
+
+    /// About how many bytes of expired rows and versions the last sweep has left on disk.
+    pub fn dead_bytes(&self) -> u64 {
+        self.store.kv().dead_bytes()
+    }
+
+    /// Allows a compaction unless the element is closed or there is no room for it, and records a refusal.
+    fn permission(&self, has_room: &dyn Fn(u64) -> bool, is_whole: &Cell<bool>) -> impl Fn(u64) -> bool {
+        move |bytes| {
+            let may = !self.closed.load(Ordering::Acquire) && has_room(bytes);
+            is_whole.set(is_whole.get() && may);
+            may
+        }
     }
 
     /// While this is set, the element as leader keeps no more of the past than it has to: the last epochs, those that are held, and open snapshots. And of

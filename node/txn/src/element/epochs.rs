@@ -9,13 +9,13 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 
 use super::ReplicaSet;
-use super::journal::Suspects;
 use super::read::check_reasonable;
 use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
 use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, Failure, Refusal, Selection, Standing};
 use crate::store::changes::Comparison;
+use crate::store::journal::ChangedKeys;
 
 /// How long a transaction that an epoch may contain is waited for before it is called blocked.
 const OUTCOME_PATIENCE: Duration = Duration::from_secs(2);
@@ -120,16 +120,12 @@ impl ReplicaSet {
             return Ok(ChangePage::default());
         }
         self.safe_snapshot(Some(at)).await?;
-        let suspects = {
-            let state = self.state.lock();
-            let journal = state.journal.as_ref().zip(since);
-            journal.map_or(Suspects::AllBefore(end.clone()), |(journal, since)| journal.suspects(since, &start, &end))
-        };
+        let changed = since.map_or(Ok(None), |since| self.store.changed_keys([since, at], start.clone()..end.clone()));
         let comparison = Comparison::new(&self.store, since, at);
-        let page = match suspects {
-            Suspects::Keys(keys, rest) => comparison.pick(&keys, rest),
-            Suspects::AllBefore(until) => comparison.scan(&start, &until, (until < end).then(|| until.clone())),
-        };
+        let page = changed.and_then(|changed| match changed {
+            Some(ChangedKeys { keys, resume }) => comparison.pick(&keys, resume),
+            None => comparison.scan(&start, &end),
+        });
         let page = page.map_err(|error| self.fatal(error))?;
         // Only now: what is no longer readable never becomes so again.
         let state = self.state.lock();

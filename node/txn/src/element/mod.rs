@@ -21,7 +21,6 @@ mod going_back;
 mod handover;
 pub mod holdings;
 mod install_pacing;
-mod journal;
 mod lock_transfer;
 mod locking;
 mod locks;
@@ -393,6 +392,11 @@ impl ReplicaSet {
         self.store.flush(forgetful.as_ref().unwrap_or(&replicated))?;
         self.raft_state.lock().flushed.clone_from(&written);
         Ok(written)
+    }
+
+    /// Whether the store asks for a flush before the next regular one.
+    pub fn is_flush_due(&self) -> bool {
+        self.store.kv().is_flush_due()
     }
 
     /// The raft state that is certainly on disk.

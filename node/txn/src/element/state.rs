@@ -16,7 +16,6 @@ use super::cut::Freezes;
 use super::decided::{self, Stamps};
 use super::handover::Admission;
 use super::install_pacing::InstallPacing;
-use super::journal::Journal;
 use super::lock_transfer::{LockExport, Pause};
 use super::locks::LockTable;
 use super::recent::Recent;
@@ -74,8 +73,6 @@ pub(crate) struct State {
     /// Staged writes have come or gone since their room was last looked at.
     pub(crate) has_staged: bool,
     // What only this element knows.
-    /// While a hold is followed.
-    pub(crate) journal: Option<Journal>,
     pub(crate) leader: Option<Leader>,
     /// The locks of a leader that is transferring leadership to this element.
     pub(crate) lock_export: Option<LockExport>,
@@ -218,7 +215,6 @@ impl State {
             revoked: replicated.revoked,
             ledger: replicated.ledger.clone(),
             superseded: replicated.superseded,
-            journal: replicated.ledger.followed_from().map(|_| Journal::new(replicated.logged)),
             staged: replicated.staged.clone(),
             staged_changes: 0,
             prepared: BTreeMap::new(),
@@ -276,19 +272,8 @@ impl State {
             match effect {
                 Effect::Logged(at) => self.settle(at),
                 Effect::Prepared { txn, record, staged } => self.add_prepared(txn, &record, staged, now),
-                Effect::Ended { txn, outcome, at, keys, span } => {
-                    if let Some(journal) = &mut self.journal {
-                        journal.note(at, &keys, span.as_ref());
-                    }
-                    self.end(txn, outcome, at, keys, span.is_some(), now);
-                }
-                Effect::Ledger => {
-                    self.ledger.clone_from(&replicated.ledger);
-                    match self.ledger.followed_from() {
-                        Some(from) => self.journal.get_or_insert_with(|| Journal::new(self.written)).forget(from),
-                        None => self.journal = None,
-                    }
-                }
+                Effect::Ended { txn, outcome, at, keys, span } => self.end(txn, outcome, at, keys, span.is_some(), now),
+                Effect::Ledger => self.ledger.clone_from(&replicated.ledger),
                 Effect::Staged => {
                     self.staged.clone_from(&replicated.staged);
                     self.staged_changes += 1;

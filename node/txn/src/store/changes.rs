@@ -35,8 +35,8 @@ impl<'a> Comparison<'a> {
         Comparison { store, since, at, page: ChangePage::default(), bytes: 0, work: 0 }
     }
 
-    /// Goes through all rows of `[start, end)`; `rest` is where to go on after that.
-    pub(crate) fn scan(mut self, start: &[u8], end: &[u8], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
+    /// Goes through all rows of `[start, end)`.
+    pub(crate) fn scan(mut self, start: &[u8], end: &[u8]) -> Result<ChangePage, StoreError> {
         let store = self.store;
         let range = KeyRange { start: Some(start), end: Some(end), reverse: false };
         store.scan_newest(store.backlog().as_deref(), range, Timestamp::ZERO, &mut |key, version| {
@@ -49,7 +49,7 @@ impl<'a> Comparison<'a> {
             }
             Ok(self.went_past(key))
         })?;
-        Ok(self.finish(rest))
+        Ok(self.page)
     }
 
     /// Goes through these rows, which are in order; `rest` is where to go on after that.
@@ -60,7 +60,7 @@ impl<'a> Comparison<'a> {
                 break;
             }
         }
-        Ok(self.finish(rest))
+        Ok(ChangePage { changes: self.page.changes, resume: self.page.resume.or(rest) })
     }
 
     fn look_up(&mut self, key: &[u8]) -> Result<(), StoreError> {
@@ -89,9 +89,5 @@ impl<'a> Comparison<'a> {
         }
         self.page.resume = Some(next_key(key));
         ControlFlow::Break(())
-    }
-
-    fn finish(self, rest: Option<Bytes>) -> ChangePage {
-        ChangePage { changes: self.page.changes, resume: self.page.resume.or(rest) }
     }
 }

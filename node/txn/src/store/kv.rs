@@ -214,12 +214,28 @@ pub(crate) trait Kv: Send + Sync {
     /// Makes durable all that was written before the call.
     fn flush(&self) -> Result<(), StoreError>;
 
+    /// Whether the store would work faster after a flush, which it does not start by itself.
+    fn is_flush_due(&self) -> bool {
+        false
+    }
+
     /// Drops what the durable thresholds allow; RocksDB does so by itself whenever it compacts.
     fn compact(&self) -> Result<(), StoreError>;
 
     /// As [`Kv::compact`] for what is flushed, in steps that need little room.
     fn reclaim(&self, _what: Reclaim<'_>) -> Result<(), StoreError> {
         self.compact()
+    }
+
+    /// Merges small files, and compacts some ranges that are mostly garbage. Asks `may_write` before each compaction,
+    /// with the most bytes that it writes. Returns whether this call has completed a round over all keys.
+    fn sweep(&self, _may_write: &dyn Fn(u64) -> bool) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
+    /// An estimate of the garbage that the last round of [`Kv::sweep`] has left in the files.
+    fn dead_bytes(&self) -> u64 {
+        0
     }
 
     /// What the files of a family take, garbage included.

@@ -86,9 +86,9 @@ impl Ledger {
         self.complete().filter(|epoch| epoch.at >= since).count() >= LAST
     }
 
-    /// The oldest epoch whose successors are asked for all the time.
-    pub(crate) fn followed_from(&self) -> Option<Timestamp> {
-        self.holds.values().filter(|hold| hold.followed).flat_map(|hold| &hold.epochs).min().copied()
+    /// The oldest epoch that is held.
+    pub(crate) fn held_from(&self) -> Option<Timestamp> {
+        self.holds.values().flat_map(|hold| &hold.epochs).min().copied()
     }
 
     /// How far the garbage threshold has to rise for all pins to end that could `now`: to the last epoch, which takes the place of the floor, and past holds that are over.

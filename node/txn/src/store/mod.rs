@@ -5,12 +5,14 @@
 //! at or below the position that the store itself carries are skipped (see [`Replicated::applied`]).
 //!
 //! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are,
-//! [`backlog`] what is committed and not installed, [`gaps`] what scans may jump over.
+//! [`backlog`] what is committed and not installed, [`gaps`] what scans may jump over, [`journal`] which keys have
+//! changed since an epoch.
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
 pub(crate) mod conditions;
 mod gaps;
+pub(crate) mod journal;
 pub(crate) mod kv;
 pub(crate) mod ledger;
 mod outcome_filter;
@@ -34,6 +36,7 @@ use crate::codec::{self, Malformed, Reader};
 use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
 use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
 use gaps::Gaps;
+use journal::{Journal, PREFIX_JOURNAL, Windows};
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
 use ledger::Ledger;
 use outcome_filter::OutcomeFilter;
@@ -153,6 +156,8 @@ pub(crate) struct Replicated {
     /// About how many bytes of rows have become older versions since the first epoch was marked. Only leaders' choices rest on it: after a crash within a
     /// large transaction it differs between elements.
     pub(crate) superseded: u64,
+    /// Kept while an epoch is held. It may differ between elements, and decides no result.
+    pub(crate) journal: Option<Journal>,
 }
 
 impl Replicated {
@@ -190,6 +195,7 @@ pub(crate) struct Store {
     outcome_filter: OutcomeFilter,
     gaps: Gaps,
     backlog: SharedBacklog,
+    windows: Windows,
 }
 
 /// A store as opened.
@@ -218,8 +224,8 @@ impl Store {
                 (Arc::new(kv), PathBuf::from("(memory)"))
             }
         };
-        let (system_rows, outcome_filter, gaps, backlog) = Default::default();
-        let store = Store { kv, path, durable, system_rows, outcome_filter, gaps, backlog };
+        let (system_rows, outcome_filter, gaps, backlog, windows) = Default::default();
+        let store = Store { kv, path, durable, system_rows, outcome_filter, gaps, backlog, windows };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
         store.durable.set(replicated.thresholds());
@@ -244,18 +250,26 @@ impl Store {
         Ok(version)
     }
 
+    fn load_position(&self, replicated: &mut Replicated) -> Result<(), StoreError> {
+        let meta = |_: Malformed| self.malformed(Family::Meta);
+        let Some(mut reader) = self.get(Family::Meta, KEY_POSITION)?.map(Reader::new) else { return Ok(()) };
+        replicated.applied = reader.u64().map_err(meta)?;
+        replicated.partial = reader.u32().map_err(meta)?;
+        replicated.logged = reader.timestamp().map_err(meta)?;
+        if !reader.is_empty() {
+            replicated.superseded = reader.varint().map_err(meta)?;
+        }
+        if !reader.is_empty() {
+            let since = reader.timestamp().map_err(meta)?;
+            replicated.journal = Some(Journal { since, bytes: reader.varint().map_err(meta)? });
+        }
+        Ok(())
+    }
+
     fn load(&self, level: u32) -> Result<(Replicated, Vec<(TxnId, PrepareRecord)>), StoreError> {
         let meta = |_: Malformed| self.malformed(Family::Meta);
         let mut replicated = Replicated { level, ledger: self.ledger()?, ..Replicated::default() };
-        if let Some(value) = self.get(Family::Meta, KEY_POSITION)? {
-            let mut reader = Reader::new(value);
-            replicated.applied = reader.u64().map_err(meta)?;
-            replicated.partial = reader.u32().map_err(meta)?;
-            replicated.logged = reader.timestamp().map_err(meta)?;
-            if !reader.is_empty() {
-                replicated.superseded = reader.varint().map_err(meta)?;
-            }
-        }
+        self.load_position(&mut replicated)?;
         if let Some(value) = self.get(Family::Meta, KEY_THRESHOLDS)? {
             let mut reader = Reader::new(value);
             replicated.horizon = reader.timestamp().map_err(meta)?;
@@ -270,7 +284,7 @@ impl Store {
         if let Some(value) = self.get(Family::Meta, KEY_RELEASED)? {
             replicated.released = Reader::new(value).timestamp().map_err(meta)?;
         }
-        self.kv.scan(Family::Meta, KeyRange::default(), &mut |key, value| {
+        let mut visit = |key: &[u8], value: &[u8]| {
             let damaged = || self.malformed(Family::Meta);
             match key.split_first() {
                 Some((&PREFIX_FINISHED, rest)) => {
@@ -295,7 +309,10 @@ impl Store {
                 _ => {}
             }
             Ok(ControlFlow::Continue(()))
-        })?;
+        };
+        // The journal can be large.
+        self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_JOURNAL]).0, &mut visit)?;
+        self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_JOURNAL + 1]).1, &mut visit)?;
         let mut prepared = Vec::new();
         self.kv.scan(Family::Prepared, KeyRange::default(), &mut |key, value| {
             let txn = record::decode_txn(key).ok_or_else(|| self.malformed(Family::Prepared))?;
@@ -397,8 +414,12 @@ impl Batch {
         value.extend_from_slice(&replicated.applied.to_be_bytes());
         codec::put_varint(&mut value, u64::from(replicated.partial));
         codec::put_timestamp(&mut value, replicated.logged);
-        if replicated.superseded > 0 {
+        if replicated.superseded > 0 || replicated.journal.is_some() {
             codec::put_varint(&mut value, replicated.superseded);
+        }
+        if let Some(Journal { since, bytes }) = replicated.journal {
+            codec::put_timestamp(&mut value, since);
+            codec::put_varint(&mut value, bytes);
         }
         self.put(Family::Meta, KEY_POSITION, value);
     }

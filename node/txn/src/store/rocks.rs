@@ -8,11 +8,13 @@ mod cursor;
 mod reclaim;
 mod row_cache;
 mod scan;
+mod sweep;
 
 use std::ffi::{CStr, CString};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 
@@ -27,6 +29,7 @@ use rocksdb::{
 
 use self::cursor::RocksCursor;
 use self::row_cache::{CachedRows, RowCache};
+use self::sweep::Sweep;
 use super::StoreError;
 use super::kv::{Batch, Change, Completion, Cursor, EntryVisitor, Family, Fill, Found, KeyRange, Kv, Reclaim, Visitor};
 use super::record;
@@ -49,6 +52,20 @@ const WRITEBACK_BYTES: u64 = 1 << 20;
 
 /// So many flushes of staged writes are compacted at once; well below the 20 at which RocksDB slows writes down.
 const STAGED_FILES: i32 = 10;
+
+/// Most look-ups in these are for keys that are not there: inserts, and transactions never heard of. So their write
+/// buffers have Bloom filters, of this share of a full buffer.
+const FILTERED: [Family; 3] = [Family::Rows, Family::Outcomes, Family::Prepared];
+const FILTER_SHARE: f64 = 0.025;
+/// A filter takes all its memory at once. Until a store gets so many bytes between two flushes, its filters are sized
+/// for only that much.
+const QUIET_BYTES: usize = 1 << 20;
+
+/// The disk space that a MANIFEST takes at a time. RocksDB's default is most of what an empty store needs.
+const MANIFEST_STEP_BYTES: usize = 64 << 10;
+
+/// RocksDB compacts a file with this share of tombstones into the next level.
+const TOMBSTONE_SHARE: f64 = 0.4;
 
 /// Buckets of a write buffer of older versions: about one for two versions when it is full.
 const HISTORY_BUCKETS: usize = 64 << 10;
@@ -117,6 +134,10 @@ pub(crate) struct RocksKv {
     reading: ReadOptions,
     writing: WriteOptions,
     path: PathBuf,
+    thresholds: Arc<DurableThresholds>,
+    sweep: Sweep,
+    bytes_since_flush: AtomicUsize,
+    has_full_filters: AtomicBool,
     /// Dropped after `db`.
     open_files: Arc<()>,
 }
@@ -217,6 +238,7 @@ impl RocksKv {
         options.set_log_level(LogLevel::Warn);
         options.set_stats_dump_period_sec(0);
         options.set_max_manifest_file_size(32 << 20);
+        options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
         let mut families = vec![ColumnFamilyDescriptor::new("default", Options::default())];
         families.extend(Family::ALL.map(|family| {
             let options = family_options(family, memory, thresholds);
@@ -233,6 +255,10 @@ impl RocksKv {
             reading,
             writing,
             path: path.to_owned(),
+            thresholds: thresholds.clone(),
+            sweep: Sweep::default(),
+            bytes_since_flush: AtomicUsize::new(0),
+            has_full_filters: AtomicBool::new(false),
             open_files: Arc::default(),
         })
     }
@@ -312,15 +338,19 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     options.set_max_write_buffer_number(5);
     options.set_target_file_size_base(memory.file_bytes);
     options.set_max_bytes_for_level_base(4 * memory.file_bytes);
-    if matches!(family, Family::Rows | Family::Outcomes | Family::Prepared) {
-        // Most look-ups in these are for keys that are not there: inserts, and transactions never heard of.
-        options.set_memtable_prefix_bloom_ratio(0.025);
+    if FILTERED.contains(&family) {
+        let share = QUIET_BYTES as f64 / memory.write_buffer_bytes.max(QUIET_BYTES) as f64;
+        options.set_memtable_prefix_bloom_ratio(FILTER_SHARE * share);
         options.set_memtable_whole_key_filtering(true);
     }
     if family == Family::History {
         // Every change writes here and few read, one row's versions at a time: so they are not put in order until the buffer is flushed.
         options.set_prefix_extractor(SliceTransform::create("quorate.history", record::prefix_of_history_key, None));
         options.set_memtable_factory(MemtableFactory::HashLinkList { bucket_count: HISTORY_BUCKETS });
+    }
+    if matches!(family, Family::Rows | Family::History) {
+        // Above the lowest level, the filter turns garbage into tombstones, which no sweep can see.
+        options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_SHARE);
     }
     if family == Family::Staged {
         // What is here leaves soon, and is best merged only with its own deletion.
@@ -406,6 +436,7 @@ impl Kv for RocksKv {
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let changes = batch.changes();
+        self.bytes_since_flush.fetch_add(batch.size(), Ordering::Relaxed);
         let mut out = WriteBatch::with_capacity_bytes(batch.size() + 16 * changes.len() + 16);
         // Finding a family takes a search by its name.
         let mut families = [None; Family::ALL.len()];
@@ -421,10 +452,24 @@ impl Kv for RocksKv {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
+        // The new size holds for the write buffers that this flush begins.
+        if self.is_flush_due() {
+            self.has_full_filters.store(true, Ordering::Relaxed);
+            let share = FILTER_SHARE.to_string();
+            for family in FILTERED {
+                // Small filters are only slower, and an error of the disk shows in the flush.
+                drop(self.db.set_options_cf(self.family(family), &[("memtable_prefix_bloom_size_ratio", &share)]));
+            }
+        }
+        self.bytes_since_flush.store(0, Ordering::Relaxed);
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families = Family::ALL.map(|family| self.family(family));
         self.db.flush_cfs_opt(&families, &options).map_err(|e| self.damaged(&e))
+    }
+
+    fn is_flush_due(&self) -> bool {
+        !self.has_full_filters.load(Ordering::Relaxed) && self.bytes_since_flush.load(Ordering::Relaxed) > QUIET_BYTES
     }
 
     fn compact(&self) -> Result<(), StoreError> {
@@ -438,6 +483,14 @@ impl Kv for RocksKv {
 
     fn reclaim(&self, what: Reclaim<'_>) -> Result<(), StoreError> {
         self.compact_in_steps(what)
+    }
+
+    fn sweep(&self, may_write: &dyn Fn(u64) -> bool) -> Result<bool, StoreError> {
+        self.sweep_once(may_write)
+    }
+
+    fn dead_bytes(&self) -> u64 {
+        self.sweep.dead_bytes.load(Ordering::Relaxed)
     }
 
     fn bytes_on_disk(&self, family: Family) -> u64 {
@@ -578,6 +631,27 @@ mod tests {
             let there = (0..keys.len()).filter(|at| kv.get(Family::Staged, keys[*at], &mut |_| {}).unwrap());
             assert_eq!(found, Vec::from_iter(there.map(|at| (at, true))));
         }
+    }
+
+    #[test]
+    fn a_store_gets_the_memory_for_its_filters_only_when_it_is_busy() {
+        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(1 << 20, 64 << 20));
+        let kv = RocksKv::open(&folder.path().join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        let buffer_after = |bytes: usize| {
+            let mut batch = Batch::default();
+            batch.put(Family::Rows, [1], vec![0; bytes]);
+            kv.write(batch).unwrap();
+            assert_eq!(kv.is_flush_due(), bytes > QUIET_BYTES);
+            kv.flush().unwrap();
+            // The property changes only with a write.
+            let mut batch = Batch::default();
+            batch.put(Family::Rows, [1], [1]);
+            kv.write(batch).unwrap();
+            let property = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
+            kv.db.property_int_value_cf(kv.family(Family::Rows), property).unwrap().unwrap()
+        };
+        let (quiet, busy) = (buffer_after(1000), buffer_after(2 * QUIET_BYTES));
+        assert!(quiet < 200 << 10 && busy > 1 << 20 && !kv.is_flush_due(), "{quiet} and {busy} bytes");
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! Apply: the same on every replica and at every replay.
 
 use super::*;
+use crate::apply::Applier;
 use crate::command::{Applied, Command, Logged, Upkeep};
-use crate::protocol::Outcome;
-use crate::store::kv::{Family, KeyRange};
+use crate::protocol::stamped::{stamp, unstamped_key};
+use crate::protocol::{Hold, Outcome};
+use crate::store::kv::{Batch, Family, KeyRange};
 use crate::store::record::{LoggedWrite, PrepareRecord};
+use crate::store::{Opened, Replicated, Store};
 
 fn logged(at: u64, command: Command) -> Bytes {
     Logged { term: 1, at: Timestamp(at), command }.encode()
@@ -194,4 +197,69 @@ fn a_log_whose_timestamps_do_not_rise_is_not_followed() {
     let commands = vec![Bytes::from_static(b"\x01garbage")];
     let error = element.apply(&[AppliedEntry { index: 2, term: 1, commands }], Bytes::new()).unwrap_err();
     assert!(error.to_string().contains("log entry 2"), "{error}");
+}
+
+#[test]
+fn a_stamped_row_may_arrive_by_a_move_before_its_transaction_is_resolved() {
+    let provisional = unstamped_key(b"r");
+    let mut key = provisional.clone();
+    stamp(&mut key, Timestamp(25));
+    let writes = |key: &Bytes| vec![LoggedWrite { key: key.clone(), value: Some(b("record")) }];
+    let record = PrepareRecord { writes: writes(&provisional), ..record(20, "", "", 0) };
+    let commands = vec![
+        logged(20, Command::Prepare { txn: id(1), record }),
+        logged(30, Command::Commit { txn: id(2), writes: writes(&key) }),
+        logged(40, Command::Resolve { txn: id(1), outcome: Outcome::Committed(Timestamp(25)) }),
+    ];
+    let Opened { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(MemoryDisk::new())).unwrap();
+    let entries = [AppliedEntry { index: 1, term: 1, commands }];
+    Applier::new(&store, &mut replicated, &Breaks::default()).run(&entries, state(1), &mut |_, _| {}).unwrap();
+    assert_eq!(store.newest(&key).unwrap().value, Some(b("record")));
+}
+
+#[test]
+fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
+    let commit = |at: u64, keys: std::ops::Range<u32>| {
+        let writes = keys.map(|key| write(&format!("k{key:04}"), Some("value"))).collect();
+        logged(at, Command::Commit { txn: id(at), writes })
+    };
+    let hold = |at, epochs: &[u64]| {
+        let epochs = epochs.iter().copied().map(Timestamp).collect();
+        logged(at, Command::Hold(1, Hold { epochs, until: Timestamp(u64::MAX), followed: false }))
+    };
+    let disk = MemoryDisk::new();
+    let apply = |index, commands| {
+        let Opened { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
+        let entries = [AppliedEntry { index, term: 1, commands }];
+        Applier::new(&store, &mut replicated, &Breaks::default()).run(&entries, state(index), &mut |_, _| {}).unwrap();
+        store.flush(&replicated).unwrap();
+    };
+    let changed = |since, at| {
+        let (store, mut found) = (Store::open(&StoreLocation::Memory(disk.clone())).unwrap().store, Vec::new());
+        let mut next = Some(b("a"));
+        while let Some(start) = next {
+            let page = store.changed_keys([Timestamp(since), Timestamp(at)], start..b("z")).unwrap()?;
+            found.extend(page.keys.iter().map(|key| str::from_utf8(&key[1..]).unwrap().parse::<u32>().unwrap()));
+            next = page.resume;
+        }
+        Some(found)
+    };
+    apply(1, vec![commit(10, 0..2000), hold(20, &[15]), commit(30, 7..8)]);
+    apply(2, vec![commit(40, 500..900), commit(50, 100..600)]);
+    assert_eq!(changed(15, 35), Some(vec![7]));
+    assert_eq!(changed(35, 55), Some(Vec::from_iter(100..900)));
+    assert_eq!(changed(5, 35), None);
+
+    // An older program writes the position without the journal's state, and adds no entries.
+    let Opened { store, replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
+    let mut batch = Batch::default();
+    batch.put_position(&Replicated { journal: None, ..replicated.clone() });
+    store.write(batch).and_then(|()| store.flush(&replicated)).unwrap();
+    apply(3, vec![commit(60, 1..2), hold(70, &[35]), commit(80, 2..3)]);
+    assert_eq!((changed(35, 85), changed(65, 85)), (None, Some(vec![2])));
+
+    apply(4, vec![hold(90, &[])]);
+    let store = Store::open(&StoreLocation::Memory(disk.clone())).unwrap().store;
+    let journal = KeyRange { start: Some(b"J"), end: Some(b"K"), reverse: false };
+    store.kv().scan(Family::Meta, journal, &mut |key, _| panic!("{key:?} is left")).unwrap();
 }

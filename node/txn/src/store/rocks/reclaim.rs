@@ -11,13 +11,13 @@ use crate::store::StoreError;
 use crate::store::kv::{Family, Reclaim};
 
 /// For fewer dead bytes no file is written anew: they go with the next compaction that comes by.
-const DEAD_LEAST: u64 = 256 << 10;
+pub(super) const DEAD_LEAST: u64 = 256 << 10;
 
-struct File {
-    level: i32,
-    first: Vec<u8>,
-    last: Vec<u8>,
-    bytes: u64,
+pub(super) struct File {
+    pub(super) level: i32,
+    pub(super) first: Vec<u8>,
+    pub(super) last: Vec<u8>,
+    pub(super) bytes: u64,
 }
 
 impl File {
@@ -27,7 +27,11 @@ impl File {
 }
 
 /// The most that a compaction of `first..=last` writes at once: the files that it draws in from level to level, but for those that are all `dead`.
-fn room_needed<'a>(files: &'a [File], (first, last): (&'a [u8], &'a [u8]), dead: Option<(&[u8], &[u8])>) -> u64 {
+pub(super) fn room_needed<'a>(
+    files: &'a [File],
+    (first, last): (&'a [u8], &'a [u8]),
+    dead: Option<(&[u8], &[u8])>,
+) -> u64 {
     // Files of level 0 take along all that they overlap in the next level that has any.
     let base = files.iter().map(|file| file.level).filter(|level| *level > 0).min().unwrap_or(0);
     let newest = files.iter().filter(|file| file.level == 0 && file.overlaps(first, last));
@@ -39,7 +43,7 @@ fn room_needed<'a>(files: &'a [File], (first, last): (&'a [u8], &'a [u8]), dead:
 }
 
 impl RocksKv {
-    fn files(&self, family: Family) -> Result<Vec<File>, StoreError> {
+    pub(super) fn files(&self, family: Family) -> Result<Vec<File>, StoreError> {
         let all = self.db.live_files().map_err(|error| self.damaged(&error))?;
         let file = |LiveFile { level, start_key, end_key, size, .. }| {
             Some(File { level, first: start_key?, last: end_key?, bytes: size as u64 })

@@ -1,0 +1,177 @@
+//! The journal: the keys that were written while an epoch is held, so that an incremental backup reads only those.
+//!
+//! Each installed version adds an entry to `meta`, under its commit timestamp and its key, in the same batch. The
+//! journal is complete above [`Journal::since`], except for staged writes that are still in the backlog. Its state is
+//! the tail of the position record. An older program rewrites that record without the tail, and so ends a journal that
+//! it does not keep. Where the journal does not reach, all rows are scanned.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::kv::{Batch, Family, KeyRange};
+use super::{Replicated, Store, StoreError, prefixed};
+use crate::clock::Timestamp;
+
+pub(super) const PREFIX_JOURNAL: u8 = b'J';
+/// The prefix and the timestamp.
+const KEY_OFFSET: usize = 9;
+
+/// The journal starts again if it grows by more while the oldest held epoch stays the same.
+const BYTES_MAX: u64 = 256 << 20;
+/// Each removal leaves a range tombstone, so it waits until the journal has grown by this much.
+const TRIM_BYTES: u64 = 1 << 20;
+/// The memory for the keys that one pass over the journal sorts, and what a key needs besides its bytes.
+const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
+const KEY_OVERHEAD: usize = 48;
+/// So many backups can page through a store at once without repeating their passes.
+const WINDOWS_MAX: usize = 3;
+const KEYS_AT_ONCE: usize = if cfg!(test) { 32 } else { 2048 };
+
+/// The state of a journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Journal {
+    /// It has every version that was committed after this.
+    pub(crate) since: Timestamp,
+    /// The bytes added since it was last trimmed.
+    pub(crate) bytes: u64,
+}
+
+/// Keys that may have changed, ascending.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ChangedKeys {
+    pub(crate) keys: Vec<Bytes>,
+    /// Where the next ones begin, unless these are all.
+    pub(crate) resume: Option<Bytes>,
+}
+
+/// All keys of a range that were written between two epochs.
+struct Window {
+    epochs: [Timestamp; 2],
+    range: Range<Bytes>,
+    keys: BTreeSet<Bytes>,
+    bytes: usize,
+}
+
+/// The windows with keys that were not handed out yet, the least recently used first.
+#[derive(Default)]
+pub(super) struct Windows(Mutex<VecDeque<Window>>);
+
+fn entry_prefix(commit: Timestamp) -> Vec<u8> {
+    prefixed(PREFIX_JOURNAL, &commit.0.to_be_bytes())
+}
+
+impl Replicated {
+    /// Adds an installed version to the journal, if there is one.
+    pub(crate) fn add_to_journal(&mut self, batch: &mut Batch, key: &[u8], commit: Timestamp) {
+        let Some(journal) = self.journal.as_mut().filter(|journal| commit > journal.since) else { return };
+        let entry = |out: &mut Vec<u8>| {
+            out.push(PREFIX_JOURNAL);
+            out.extend_from_slice(&commit.0.to_be_bytes());
+            out.extend_from_slice(key);
+        };
+        batch.put_with(Family::Meta, entry, |_| {});
+        journal.bytes += (KEY_OFFSET + key.len()) as u64;
+    }
+
+    /// Starts, trims or ends the journal as the holds require. To be called between commands.
+    pub(crate) fn adjust_journal(&mut self, batch: &mut Batch) {
+        match (&mut self.journal, self.ledger.held_from()) {
+            (None, None) => {}
+            (Some(journal), Some(held)) if journal.bytes >= TRIM_BYTES && held > journal.since => {
+                batch.delete_range(Family::Meta, [PREFIX_JOURNAL], entry_prefix(held.next()));
+                *journal = Journal { since: held, bytes: 0 };
+            }
+            (Some(journal), Some(_)) if journal.bytes <= BYTES_MAX => {}
+            (journal, held) => {
+                batch.delete_range(Family::Meta, [PREFIX_JOURNAL], [PREFIX_JOURNAL + 1]);
+                *journal = held.map(|_| Journal { since: self.logged, bytes: 0 });
+            }
+        }
+    }
+}
+
+impl Window {
+    /// Beyond the limit, the range is cut short instead.
+    fn add(&mut self, key: &[u8]) {
+        if *self.range.start <= *key && *key < *self.range.end && self.keys.insert(Bytes::copy_from_slice(key)) {
+            self.bytes += key.len() + KEY_OVERHEAD;
+        }
+        while self.bytes > WINDOW_BYTES
+            && self.keys.len() > 1
+            && let Some(last) = self.keys.pop_last()
+        {
+            self.bytes -= last.len() + KEY_OVERHEAD;
+            self.range.end = last;
+        }
+    }
+}
+
+impl Store {
+    /// The first keys of a range that were written after the first epoch, up to the second. All outcomes up to that
+    /// must have been applied. `None` if the journal does not reach back so far.
+    pub(crate) fn changed_keys(
+        &self,
+        epochs: [Timestamp; 2],
+        range: Range<Bytes>,
+    ) -> Result<Option<ChangedKeys>, StoreError> {
+        let kept = {
+            let mut windows = self.windows.0.lock();
+            let at = windows.iter().position(|window| window.epochs == epochs && window.range.contains(&range.start));
+            at.and_then(|at| windows.remove(at))
+        };
+        let window = match kept {
+            Some(window) => Some(window),
+            None => quorate_budget::aside(|| self.read_window(epochs, range.clone()))?,
+        };
+        let Some(window) = window else { return Ok(None) };
+        let end = (&range.end).min(&window.range.end);
+        let mut rest = window.keys.range::<Bytes, _>(&range.start..end).cloned();
+        let keys = Vec::from_iter(rest.by_ref().take(KEYS_AT_ONCE));
+        let next = rest.next();
+        let resume = next.clone().or_else(|| (*end < range.end).then(|| end.clone()));
+        if next.is_some() {
+            let mut windows = self.windows.0.lock();
+            if windows.len() == WINDOWS_MAX {
+                windows.pop_front();
+            }
+            windows.push_back(window);
+        }
+        Ok(Some(ChangedKeys { keys, resume }))
+    }
+
+    fn read_window(&self, [since, at]: [Timestamp; 2], range: Range<Bytes>) -> Result<Option<Window>, StoreError> {
+        let is_complete = || -> Result<bool, StoreError> {
+            let mut stored = Replicated::default();
+            self.load_position(&mut stored)?;
+            Ok(stored.journal.is_some_and(|journal| journal.since <= since))
+        };
+        if !is_complete()? {
+            return Ok(None);
+        }
+        let mut window = Window { epochs: [since, at], range, keys: BTreeSet::new(), bytes: 0 };
+        // First, since a write moves from there to the journal.
+        for left in self.backlog().iter().flat_map(|backlog| backlog.values()) {
+            let (start, end) = ((&left.start).max(&window.range.start).clone(), &left.end);
+            if start < end && left.committed.is_some_and(|[_, commit, _]| since < commit && commit <= at) {
+                let staged = KeyRange { start: Some(&start), end: Some(end), reverse: false };
+                self.kv.scan(Family::Staged, staged, &mut |key, _| {
+                    window.add(key);
+                    Ok(if *key < *window.range.end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+                })?;
+            }
+        }
+        if since < at {
+            let (start, end) = (entry_prefix(since.next()), entry_prefix(at.next()));
+            let entries = KeyRange { start: Some(&start), end: Some(&end), reverse: false };
+            self.kv.scan(Family::Meta, entries, &mut |entry, _| {
+                window.add(entry.get(KEY_OFFSET..).ok_or_else(|| self.malformed(Family::Meta))?);
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        // Again, since it may have been trimmed meanwhile.
+        Ok(is_complete()?.then_some(window))
+    }
+}
