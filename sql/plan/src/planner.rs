@@ -71,7 +71,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
     let (prerequisites, ctes) = (std::mem::take(&mut binder.prerequisites), std::mem::take(&mut binder.ctes));
     let mut optimizer = Optimizer::new(&binder);
     let PlannedStatement { body, prerequisites, ctes } = optimizer.statement(statement, prerequisites, ctes)?;
-    let Optimizer { scanned_partitions, used_statistics, checks_read_target, .. } = optimizer;
+    let Optimizer { scanned_partitions: mut used_partitions, used_statistics, checks_read_target, .. } = optimizer;
     let (body, table_query) = match (utility, body) {
         (Some(utility), Body::Select(query)) => (Body::Utility(utility), Some(Box::new(query))),
         (_, body) => (body, None),
@@ -79,9 +79,9 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
     let parts =
         prerequisites.iter().filter_map(|it| if let InitPlan::Part(part) = it { Some(&part.body) } else { None });
     let bodies = Vec::from_iter(parts.chain([&body]));
-    binder.use_partitions(&scanned_partitions, &|table| {
-        matches!(body, Body::Utility(_)) || bodies.iter().filter_map(|it| it.target()).any(|it| it.id == table.id)
-    });
+    let written = bodies.iter().filter_map(|body| body.bound_target()?.routing.as_ref());
+    used_partitions.extend(written.flat_map(|routing| &routing.tree.leaves).map(|leaf| leaf.id));
+    binder.use_partitions(&used_partitions, matches!(body, Body::Utility(_)));
     Ok(Plan {
         effects: Effects::of(&body, &bodies, &binder),
         shared_storage: (bodies.len() > 1 || checks_read_target).then(|| binder.shared_storage()),

@@ -5,9 +5,11 @@
 
 pub(crate) mod pruning;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::expression::{Expr, Scope};
+use super::statement::InsertRows;
 use super::target::Target;
 use crate::catalog::{Partitioning, Table, show_values};
 use crate::error::{Error, SqlState};
@@ -40,6 +42,8 @@ pub(crate) enum Child {
     Leaf(usize),
     /// By its index in [`PartitionTree::nodes`].
     Node(usize),
+    /// A leaf that none of the statement's rows belongs in.
+    Unused,
 }
 
 /// All levels of partitions below one table. Keys are bound over that table's whole rows.
@@ -63,7 +67,34 @@ impl PartitionTree {
             match node.key.partitioning.find(&values)?.map(|ordinal| &node.children[ordinal]) {
                 Some(Child::Leaf(leaf)) => return Ok(*leaf),
                 Some(Child::Node(next)) => node = &self.nodes[*next],
+                Some(Child::Unused) => return Err(Error::internal("a row belongs in a partition that was pruned")),
                 None => return Err(no_partition(&node.key, &values)),
+            }
+        }
+    }
+
+    /// Keeps only the leaves for these rows, if their partition keys are constants. A row that cannot be routed is left
+    /// for the execution to report.
+    pub(crate) fn prune_for(&mut self, rows: &InsertRows, scope: &Scope<'_>) {
+        let key_columns = Vec::from_iter(self.nodes.iter().flat_map(|node| &node.key.parts).flat_map(Expr::columns));
+        let leaf_of = |row: usize| {
+            let values = rows.row(row).enumerate().map(|(column, expr)| match expr {
+                _ if !key_columns.contains(&column) => Some(Value::Null),
+                Expr::Constant(value) => Some(value.clone()),
+                _ => None,
+            });
+            self.route(scope, &values.collect::<Option<Row>>()?).ok()
+        };
+        // An expression may call a routine, which cannot run while a statement is planned.
+        if self.nodes.is_empty() || self.nodes.iter().flat_map(|node| &node.key.parts).any(Expr::must_await) {
+            return;
+        }
+        let Some(used) = (0..rows.count()).map(leaf_of).collect::<Option<BTreeSet<usize>>>() else { return };
+        let used = Vec::from_iter(used);
+        self.leaves = used.iter().map(|leaf| self.leaves[*leaf].clone()).collect();
+        for child in self.nodes.iter_mut().flat_map(|node| &mut node.children) {
+            if let Child::Leaf(leaf) = child {
+                *child = used.binary_search(leaf).map_or(Child::Unused, Child::Leaf);
             }
         }
     }

@@ -60,11 +60,15 @@ impl Body {
 
     /// The table whose rows it changes.
     pub fn target(&self) -> Option<&Arc<Table>> {
+        self.bound_target().map(|target| &target.table)
+    }
+
+    pub(crate) fn bound_target(&self) -> Option<&Target> {
         match self {
-            Body::Insert(insert) => Some(&insert.target.table),
-            Body::Change(change) => Some(&change.target.table),
-            Body::Merge(merge) => Some(&merge.target.table),
-            Body::CopyIn(copy) => Some(&copy.target.table),
+            Body::Insert(insert) => Some(&insert.target),
+            Body::Change(change) => Some(&change.target),
+            Body::Merge(merge) => Some(&merge.target),
+            Body::CopyIn(copy) => Some(&copy.target),
             Body::Select(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => None,
         }
     }

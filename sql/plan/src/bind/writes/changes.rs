@@ -112,7 +112,8 @@ impl Binder<'_> {
         self.returned_xmax = None;
         let mut checks = self.insert_policies(&table, upsert.as_mut(), first_need)?;
         checks.extend(self.view_checks(&table)?);
-        let target = self.routed_target(table)?;
+        let rows = if let BoundInsertSource::Rows(rows) = &source { Some(rows) } else { None };
+        let target = self.routed_target_for(table, rows)?;
         let is_for_any = arbiter.is_none()
             && matches!(&insert.on, Some(ast::OnInsert::OnConflict(it)) if it.conflict_target.is_none());
         let leaf_upserts = upsert.as_ref().map_or(Ok(Vec::new()), |it| self.leaf_upserts(&target, it, is_for_any))?;

@@ -12,10 +12,10 @@ use crate::catalog::{Catalog, Partitioning, Table};
 use crate::corrections::{Correction, Semantics};
 use crate::error::Error;
 use crate::logical::conditions::same;
-use crate::logical::expression::Expr;
+use crate::logical::expression::{Expr, Scope};
 use crate::logical::partitions::{BoundKey, Child, LeafTarget, Node, PartitionConstraint, PartitionTree, Routing};
 use crate::logical::query::BoundSource;
-use crate::logical::statement::BoundUpsert;
+use crate::logical::statement::{BoundUpsert, InsertRows};
 use crate::logical::target::{BoundIndex, Target};
 use crate::parse::ddl::Indexed;
 
@@ -112,10 +112,16 @@ impl Binder<'_> {
 
     /// As [`Binder::target`], for a statement whose rows are routed if the table is partitioned.
     pub fn routed_target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
+        self.routed_target_for(table, None)
+    }
+
+    /// With the `rows` of an INSERT, it may leave out the partitions that they do not reach.
+    pub(crate) fn routed_target_for(&self, table: Arc<Table>, rows: Option<&InsertRows>) -> Result<Arc<Target>, Error> {
         if !table.is_partitioned() {
             return self.target(table);
         }
-        let (assigned, tree) = (self.assigned_columns.take(), self.partition_tree(self.catalog, &table)?);
+        let (assigned, mut tree) = (self.assigned_columns.take(), self.partition_tree(self.catalog, &table)?);
+        rows.into_iter().for_each(|rows| tree.prune_for(rows, &Scope::of(self.context)));
         let mut leaves = Vec::with_capacity(tree.leaves.len());
         for leaf in &tree.leaves {
             let positions = leaf.positions_of(&table)?;
@@ -160,18 +166,17 @@ impl Binder<'_> {
             || self.catalog.ancestors_of(table).chain(self.catalog.descendants_of(table)).any(|it| self.reads(it))
     }
 
-    /// Adds the partitions that the plan relies on to its tables: those that it `scans`, and all of a table that it
-    /// `may_write`.
-    pub(crate) fn use_partitions(&mut self, scans: &HashSet<u32>, may_write: &dyn Fn(&Table) -> bool) {
+    /// Adds the partitions that the plan relies on to its tables: the `leaves` that it scans or may
+    /// write, or all if it `takes_all`.
+    pub(crate) fn use_partitions(&mut self, leaves: &HashSet<u32>, takes_all: bool) {
         if !self.tables.iter().any(|table| table.is_partitioned()) {
             return;
         }
         let mut known = HashSet::<u32>::from_iter(self.tables.iter().map(|table| table.id));
         for named in self.tables.clone() {
             let is_repeated = self.repeated_tables.contains(&named.id);
-            let takes_all = may_write(&named);
             for partition in self.catalog.descendants_of(&named) {
-                if takes_all || partition.is_partitioned() || scans.contains(&partition.id) {
+                if takes_all || partition.is_partitioned() || leaves.contains(&partition.id) {
                     let is_new = known.insert(partition.id);
                     self.tables.extend(is_new.then(|| partition.clone()));
                     self.repeated_tables.extend((is_repeated || !is_new).then_some(partition.id));

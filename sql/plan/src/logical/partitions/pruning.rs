@@ -248,6 +248,7 @@ impl Pruning {
                 match child {
                     Child::Leaf(leaf) => leaves.push(*leaf),
                     Child::Node(next) => pending.push(*next),
+                    Child::Unused => {}
                 }
             }
         }
