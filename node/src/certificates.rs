@@ -60,7 +60,7 @@ pub struct Holder {
     days: u32,
 }
 
-fn host(text: &str) -> Result<String, String> {
+pub(crate) fn host(text: &str) -> Result<String, String> {
     let is_name = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
     if is_name || text.parse::<std::net::IpAddr>().is_ok() {
         Ok(text.to_owned())

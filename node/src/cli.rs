@@ -48,6 +48,8 @@ pub enum Command {
     },
     /// Run a whole grid on this machine, with a sample database and a SQL prompt
     Demo(demo::DemoArgs),
+    /// Write the certificates and a start script for each host of a secured grid
+    Init(crate::init::InitArgs),
     /// Create a certificate authority and TLS certificates
     #[command(subcommand)]
     Cert(Certificate),

@@ -1,6 +1,6 @@
 //! The server: joins consensus, transactions, SQL and management into instances of a grid.
 //!
-//! - [`cli`]: the command line; [`certificates`]: `quorate cert`
+//! - [`cli`]: the command line; [`certificates`]: `quorate cert`; [`init`]: `quorate init`
 //! - [`config`]: the configuration keys, re-exported from `quorate-config`
 //! - [`instance`]: one instance from its data directory to its listeners; the only place that knows every part
 //! - [`management`]: the member of the management group, and reports to the active one
@@ -12,6 +12,7 @@
 pub mod certificates;
 pub mod cli;
 pub mod demo;
+pub mod init;
 pub mod instance;
 pub mod log_filter;
 pub mod logging;

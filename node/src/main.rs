@@ -140,6 +140,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             writeln!(std::io::stdout(), "{}", certificates::run(command)?)?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::Init(args) => {
+            writeln!(std::io::stdout(), "{}", quorate_node::init::run(&args)?)?;
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Migrate(args) => {
             let code = runtime.block_on(quorate_migrate::run(args));
             runtime.shutdown_background();

@@ -108,6 +108,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-node",
         &[
+            "quorate-password",
             "quorate-levels",
             "quorate-files",
             "quorate-config",

@@ -1,5 +1,6 @@
 //! Every key of the configuration: its name, its default, what it means, and how its value is read.
 
+use super::bootstrap::ISOLATION_LEVELS;
 use super::value::Value;
 use super::{ConsoleLogin, Draft, PeerTls, Role};
 
@@ -39,6 +40,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("grid", "Identity and data directory"),
     ("sql_listen", "Network"),
     ("certificates", "Security"),
+    ("bootstrap_k", "Bootstrap"),
     ("moved", "Recovery and durability"),
     ("memory_limit", "Memory and connections"),
     ("read_lease", "Replication and transactions"),
@@ -99,8 +101,9 @@ pub const KEYS: &[Key] = &[
         name: "roles",
         flag: "roles",
         value: "ROLE,…",
-        default: Some("data,management"),
+        default: None,
         help: "Roles of the instance: data, management, or both\n\
+               Default: both, but only data if management_peers does not list this instance.\n\
                The instances with the management role create the grid; 3 or 5 are usual, 7 is the maximum. After\n\
                that, the mgmt commands of quorate-admin decide which instances manage it. Cannot be changed once\n\
                the instance belongs to a grid.",
@@ -118,7 +121,7 @@ pub const KEYS: &[Key] = &[
             if roles.is_empty() {
                 return Err("must include data, management, or both".to_owned());
             }
-            draft.roles = roles;
+            draft.roles = Some(roles);
             Ok(())
         },
     },
@@ -190,8 +193,8 @@ pub const KEYS: &[Key] = &[
         value: "HOST:PORT",
         default: None,
         help: "Address of the web console, health probes and metrics\n\
-               /live, /ready, /state and /metrics need no authentication. Default: no HTTP listener. The packaged\n\
-               configuration file uses 127.0.0.1:7520.",
+               /live, /ready, /serving, /state and /metrics need no authentication. Default: no HTTP listener. The\n\
+               packaged configuration file uses 127.0.0.1:7520.",
         set: |draft, value| value.address().map(|address| draft.http_listen = Some(address)),
     },
     Key {
@@ -268,6 +271,57 @@ pub const KEYS: &[Key] = &[
         },
     },
     Key {
+        name: "bootstrap_k",
+        flag: "bootstrap-k",
+        value: "N",
+        default: None,
+        help: "Create the grid automatically, with this many copies of every row\n\
+               Needs the key grid. The first of the management_peers creates it once all of them run and belong to\n\
+               no grid. Give all instances the same bootstrap keys. Default: wait for `quorate-admin gridCreate`.",
+        set: |draft, value| value.count(u32::MAX).map(|k| draft.bootstrap.k = Some(k)),
+    },
+    Key {
+        name: "bootstrap_superuser",
+        flag: "bootstrap-superuser",
+        value: "NAME",
+        default: Some("postgres"),
+        help: "Name of the superuser that gets the bootstrap password",
+        set: |draft, value| value.text().map(|name| draft.bootstrap.superuser = name),
+    },
+    Key {
+        name: "bootstrap_password_file",
+        flag: "bootstrap-password-file",
+        value: "FILE",
+        default: None,
+        help: "Secure a grid that has no passwords yet, with the password in this file\n\
+               The first line holds the password or its SCRAM-SHA-256 verifier. A secured grid is never changed.\n\
+               Default: wait for `quorate-admin gridSecure`.",
+        set: |draft, value| value.text().map(|path| draft.bootstrap.password_file = Some(path.into())),
+    },
+    Key {
+        name: "bootstrap_database",
+        flag: "bootstrap-database",
+        value: "NAME",
+        default: None,
+        help: "Create and open this database in a grid that has never had one\n\
+               It is placed on the instances that have joined by then. Default: none.",
+        set: |draft, value| value.name().map(|name| draft.bootstrap.database = Some(name)),
+    },
+    Key {
+        name: "bootstrap_isolation",
+        flag: "bootstrap-isolation",
+        value: "LEVEL",
+        default: Some("serializable"),
+        help: "Default isolation level of that database: serializable, repeatableRead or readCommitted",
+        set: |draft, value| match value.text()? {
+            level if ISOLATION_LEVELS.contains(&level.as_str()) => {
+                draft.bootstrap.isolation = level;
+                Ok(())
+            }
+            other => Err(format!("\"{other}\" is not one of {}", ISOLATION_LEVELS.join(", "))),
+        },
+    },
+    Key {
         name: "moved",
         flag: "moved",
         value: "BOOLEAN",
@@ -277,6 +331,16 @@ pub const KEYS: &[Key] = &[
                entry in management_peers), and start it once with --moved. The other instances need no change. The\n\
                start is refused if the name or address is taken, or if two copies of a row would be on one host.",
         set: |draft, value| value.boolean().map(|on| draft.moved = on),
+    },
+    Key {
+        name: "rebuild_if_empty",
+        flag: "rebuild-if-empty",
+        value: "BOOLEAN",
+        default: Some("false"),
+        help: "With an empty data directory, replace the instance of the same name\n\
+               This is `quorate-admin instanceReplace -apply`, with the same checks, and the old directory can never\n\
+               be used again. Do not set it where a volume may be mounted late. Default: exit with an error.",
+        set: |draft, value| value.boolean().map(|on| draft.rebuild_if_empty = on),
     },
     Key {
         name: "old_copy",

@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate_files::remedy;
 use thiserror::Error;
 
+pub mod bootstrap;
 pub mod check;
 mod flags;
 mod keys;
@@ -22,6 +23,7 @@ pub use keys::{KEYS, Key, keys_by_section};
 pub use supervision::Supervision;
 pub use value::Address;
 
+use bootstrap::Bootstrap;
 use value::Value;
 
 /// Smallest [`Config::memory_limit`], in bytes: less does not hold the caches of an idle instance.
@@ -35,6 +37,7 @@ pub const INSTANCES_VARIABLE: &str = "QUORATE_INSTANCES_ON_HOST";
 
 /// Keys whose rules depend on another key. If that one is unreadable, their errors are suppressed.
 const DEPENDS: &[(&str, &str)] = &[
+    ("grid", "bootstrap_k"),
     ("sql_listen", "certificates"),
     ("peer_listen", "certificates"),
     ("peer_listen", "peer_tls"),
@@ -128,6 +131,10 @@ pub struct Config {
     pub console_login: Option<ConsoleLogin>,
     /// Where it answers probes and Prometheus.
     pub http_listen: Option<Address>,
+    /// How the grid forms itself.
+    pub bootstrap: Bootstrap,
+    /// With an empty data directory, the instance replaces the one of its name.
+    pub rebuild_if_empty: bool,
     /// `host` and addresses may differ from those that the grid knows.
     pub moved: bool,
     /// The data directory is an old copy, and is to be used all the same.
@@ -325,6 +332,7 @@ impl Config {
         ];
         let supervisor = self.supervision.listen.as_ref();
         self.supervision.validate(&mut rule);
+        self.bootstrap.validate(self.grid.is_some(), &mut rule);
         rule(
             "http_listen",
             supervisor.is_none() || self.http_listen.is_some(),
@@ -466,7 +474,7 @@ pub struct Draft {
     instance: Option<String>,
     host: Option<String>,
     data_space_group: Option<u32>,
-    roles: Vec<Role>,
+    roles: Option<Vec<Role>>,
     data: Option<PathBuf>,
     sql_listen: Option<Address>,
     sql_address: Option<Address>,
@@ -481,6 +489,8 @@ pub struct Draft {
     without_passwords: bool,
     console_login: Option<ConsoleLogin>,
     http_listen: Option<Address>,
+    bootstrap: Bootstrap,
+    rebuild_if_empty: bool,
     moved: bool,
     old_copy: bool,
     durability: u32,
@@ -528,14 +538,17 @@ impl Draft {
         let sql_listen = self.sql_listen.unwrap_or_else(nowhere);
         let peer_listen = self.peer_listen.unwrap_or_else(nowhere);
         let peer_address = self.peer_address.unwrap_or_else(|| peer_listen.clone());
-        let management = self.roles.contains(&Role::Management);
+        let is_unlisted = self.management_peers.as_ref().is_some_and(|peers| !peers.contains(&peer_address));
+        let usual = if is_unlisted { vec![Role::Data] } else { vec![Role::Data, Role::Management] };
+        let roles = self.roles.unwrap_or(usual);
+        let management = roles.contains(&Role::Management);
         let alone = if management { vec![peer_address.clone()] } else { Vec::new() };
         Config {
             grid: self.grid,
             instance: self.instance.unwrap_or_default(),
             host,
             data_space_group: self.data_space_group,
-            roles: self.roles,
+            roles,
             data: self.data.unwrap_or_default(),
             sql_address: self.sql_address.unwrap_or_else(|| sql_listen.clone()),
             sql_listen,
@@ -553,6 +566,8 @@ impl Draft {
             without_passwords: self.without_passwords || self.insecure,
             console_login: self.console_login,
             http_listen: self.http_listen,
+            bootstrap: self.bootstrap,
+            rebuild_if_empty: self.rebuild_if_empty,
             moved: self.moved,
             old_copy: self.old_copy,
             durability: self.durability,

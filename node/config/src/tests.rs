@@ -168,6 +168,26 @@ fn doors_stay_closed_unless_asked_for() {
 }
 
 #[test]
+fn an_unlisted_instance_without_roles_joins_for_data() {
+    let text = format!("{MINIMAL}management_peers = 'other:7510'");
+    assert_eq!(Config::from_table(&text.parse().unwrap(), None).unwrap().roles, [Role::Data]);
+}
+
+#[test]
+fn bootstrap_keys_need_each_other() {
+    let keys = |text: &str| {
+        let complaints = complaints(&format!("{MINIMAL}{text}"));
+        Vec::from_iter(complaints.iter().map(|line| line.split(':').next().unwrap().to_owned()))
+    };
+    assert_eq!(keys("bootstrap_database = 'app'"), ["bootstrap_k"]);
+    assert_eq!(keys("bootstrap_k = 4"), ["grid", "bootstrap_k"]);
+    assert_eq!(
+        keys("grid = 'g'\nbootstrap_k = 1\nbootstrap_superuser = 'pg_x'\nbootstrap_isolation = 'dirty'"),
+        ["bootstrap_superuser", "bootstrap_isolation"]
+    );
+}
+
+#[test]
 fn management_peers_fit_the_roles() {
     let peers = |roles: &str, peers: &str| format!("{MINIMAL}roles = '{roles}'\nmanagement_peers = '{peers}'\n");
     assert_eq!(

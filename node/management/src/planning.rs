@@ -3,6 +3,7 @@
 //! No plan is stored. A new active manager computes the same plan from the same model, and continues.
 
 pub(crate) mod backup_names;
+pub mod bootstrap;
 pub mod desired_state;
 pub(crate) mod editing;
 pub mod grid_restore;

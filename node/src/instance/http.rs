@@ -1,4 +1,4 @@
-//! The HTTP listener. `/live`, `/ready`, `/state` and `/metrics` are public; the read-only console needs
+//! The HTTP listener. `/live`, `/ready`, `/serving`, `/state` and `/metrics` are public; the read-only console needs
 //! [access](console::access).
 //!
 //! A connection carries one request, with or without TLS. Slow and surplus connections are closed, the oldest first,
@@ -31,6 +31,7 @@ use super::console::{self, Console};
 const CONNECTIONS_MAX: usize = 32;
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 const EXCHANGE_MAX: Duration = Duration::from_secs(10);
+const LIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -81,7 +82,7 @@ async fn exchange(socket: TcpStream, from: SocketAddr, console: Arc<Console>) ->
 }
 
 fn routes(connection: Connection) -> Router {
-    let paths = "not found; available paths: /, /live, /ready, /state and /metrics";
+    let paths = "not found; available paths: /, /live, /ready, /serving, /state and /metrics";
     Router::new()
         .route("/", get(page))
         .route("/console/grid", get(async |State(it): State<Connection>| json(&it.console.grid().await)))
@@ -89,8 +90,15 @@ fn routes(connection: Connection) -> Router {
         .route("/console/placement", get(async |State(it): State<Connection>| json(&it.console.placement().await)))
         // This guards only the routes above it.
         .route_layer(middleware::from_fn_with_state(connection.clone(), guard))
-        .route("/live", get(async || text(StatusCode::OK, "live")))
-        .route("/ready", get(ready))
+        .route("/live", get(live))
+        .route(
+            "/ready",
+            get(async |State(it): State<Connection>| verdict("ready", it.console.observed.why_not_ready())),
+        )
+        .route(
+            "/serving",
+            get(async |State(it): State<Connection>| verdict("serving", it.console.observed.why_not_serving())),
+        )
         .route("/state", get(async |State(it): State<Connection>| json(&it.console.observed.probe().await)))
         .route("/metrics", get(metrics))
         .fallback(async move || text(StatusCode::NOT_FOUND, paths))
@@ -129,11 +137,14 @@ async fn page() -> Response {
     (policy, respond(StatusCode::OK, "text/html; charset=utf-8", &console::page(&nonce))).into_response()
 }
 
-async fn ready(State(connection): State<Connection>) -> Response {
-    match connection.console.observed.why_not_ready() {
-        None => text(StatusCode::OK, "ready"),
-        Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, &why),
-    }
+fn verdict(word: &str, why_not: Option<String>) -> Response {
+    why_not.map_or_else(|| text(StatusCode::OK, word), |why| text(StatusCode::SERVICE_UNAVAILABLE, &why))
+}
+
+/// Depends on no other instance, since a restart would not bring a majority back.
+async fn live(State(connection): State<Connection>) -> Response {
+    let probed = tokio::time::timeout(LIVE_TIMEOUT, connection.console.observed.probe()).await;
+    verdict("live", probed.map_or_else(|_| Some("the consensus threads do not respond".to_owned()), |it| it.fault))
 }
 
 async fn metrics(State(connection): State<Connection>) -> Response {

@@ -1,15 +1,21 @@
 //! An instance that belongs to no grid asks to be let into that of its `management_peers`.
 //!
-//! It asks for as long as nobody answers. A refusal ends the start, with its remedy.
+//! It asks for as long as nobody answers. A refusal ends the start, with its remedy. With `rebuild_if_empty`, the
+//! refusal that its name is taken makes it ask for the replacement of that instance instead.
 
 use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use quorate_management::InstanceSpec;
+use anyhow::Context as _;
+use quorate_management::service::Port as _;
+use quorate_management::{InstanceSpec, Refused};
+use quorate_proto::admin::{self as pb, AdminClient};
+use tonic::transport::Endpoint;
 
 use super::Instance;
 use super::directory::Membership;
+use super::port::OperatorPort;
 use crate::management::founding::{self, Greeting};
 
 /// Between two attempts of a data instance to join the grid of its management peers.
@@ -19,23 +25,26 @@ const JOIN_AGAIN: Duration = Duration::from_secs(1);
 /// other.
 const MISSED_FOUNDING: usize = 5;
 
+/// How long management may take to plan a replacement.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
+
 impl Instance {
     /// A data instance asks the management peers to let it in, until one does. A management instance waits to be gathered;
     /// if its peers are in a grid already, it joins as a new instance, unless it has lost what it knew of that grid.
-    pub(super) async fn join(&self) -> anyhow::Result<Membership> {
+    pub(super) async fn join(&self, port: &OperatorPort) -> anyhow::Result<Membership> {
         let (mut missed, mut told, mut said) = (0, false, HashSet::new());
         loop {
             let mut counted = false;
             for address in self.config.management_peers.iter().map(ToString::to_string) {
                 if !self.spec.management {
-                    if let Some(membership) = self.ask_in(&address, &mut said).await? {
+                    if let Some(membership) = self.ask_in(port, &address, &mut said).await? {
                         return Ok(membership);
                     }
                 } else if address != self.spec.peer_address
                     && let Ok(Greeting { grid: Some(grid), .. }) =
                         founding::wait_with(&self.peers, &address, &self.spec).await
                 {
-                    if let Some(membership) = self.ask_in(&address, &mut said).await? {
+                    if let Some(membership) = self.ask_in(port, &address, &mut said).await? {
                         return Ok(membership);
                     }
                     // Once a round: none of the peers can let it in while they elect.
@@ -43,7 +52,7 @@ impl Instance {
                     // It may be one of those that were gathered, and have a place there.
                     self.directory.keep();
                     anyhow::ensure!(
-                        missed < MISSED_FOUNDING,
+                        missed < MISSED_FOUNDING || self.config.rebuild_if_empty,
                         "the management peer {address} belongs to grid {grid}, but the data directory {} has no data \
                          of that grid. If the directory is not mounted or was moved, restore it; it is not recreated \
                          automatically. If it is permanently lost: quorate-admin instanceReplace HOST.INSTANCE -apply",
@@ -54,7 +63,13 @@ impl Instance {
             // Not before the peers were asked: where there is a grid, another one is not the way out.
             if missed == 0 && !std::mem::replace(&mut told, true) {
                 let InstanceSpec { sql_address: sql, peer_address: admin, management, .. } = &self.spec;
-                if *management {
+                if *management && self.config.bootstrap.k.is_some() {
+                    tracing::info!(
+                        sql,
+                        admin,
+                        "this instance belongs to no grid yet and waits for its management_peers"
+                    );
+                } else if *management {
                     tracing::info!(
                         sql,
                         admin,
@@ -73,7 +88,12 @@ impl Instance {
     }
 
     /// Asks to be let into the grid at an address; `None` if it is worth asking again.
-    async fn ask_in(&self, address: &str, said: &mut HashSet<String>) -> anyhow::Result<Option<Membership>> {
+    async fn ask_in(
+        &self,
+        port: &OperatorPort,
+        address: &str,
+        said: &mut HashSet<String>,
+    ) -> anyhow::Result<Option<Membership>> {
         // Before the grid knows an instance that will not run in it.
         if let (Some(wanted), Ok(Greeting { grid: Some(grid), .. })) =
             (&self.config.grid, founding::hello(&self.peers, address).await)
@@ -85,6 +105,18 @@ impl Instance {
         }
         match founding::join(&self.peers, address, &self.spec).await {
             Ok(Ok(membership)) => Ok(Some(membership)),
+            Ok(Err(Refused::ForeignInstance(name)))
+                if self.config.rebuild_if_empty && name == format!("{}.{}", self.spec.host, self.spec.name) =>
+            {
+                match replace(port, address, &name).await.map_err(|error| format!("{error:#}")) {
+                    Ok(()) => tracing::warn!(instance = name, "the data directory is empty: rebuilding this instance"),
+                    Err(reason) if said.insert(reason.clone()) => {
+                        tracing::warn!(instance = name, reason, "cannot rebuild this instance yet; will retry");
+                    }
+                    Err(_) => {}
+                }
+                Ok(None)
+            }
             Ok(Err(refused)) => {
                 let (data, hint) = (self.config.data.display(), refused.hint());
                 let advice = if hint.is_empty() { hint } else { format!(". {hint}") };
@@ -104,4 +136,17 @@ impl Instance {
             }
         }
     }
+}
+
+/// Does `instanceReplace NAME -apply` through the instance at an address.
+async fn replace(port: &OperatorPort, address: &str, name: &str) -> anyhow::Result<()> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?.timeout(REPLACE_TIMEOUT);
+    let channel = tokio::time::timeout(REPLACE_TIMEOUT, port.connect(endpoint, address)).await?;
+    let mut client = AdminClient::new(channel.with_context(|| format!("connect to {address}"))?);
+    let refused = |status| anyhow::Error::msg(quorate_proto::Refused::from_status(&status).to_string());
+    let draft = client.grid_balance(pb::GridBalanceRequest::default()).await.map_err(refused)?.into_inner().draft;
+    anyhow::ensure!(draft.is_empty(), "an operator's draft would be applied too ({draft}); apply or discard it");
+    let (delete, create) = (Some(name.to_owned()), Some(pb::Newcomer::default()));
+    let request = pb::ModelChangeRequest { delete, create, apply: true, ..Default::default() };
+    client.model_change(request).await.map(drop).map_err(refused)
 }

@@ -7,7 +7,7 @@ use quorate_data::SpaceLevel;
 use quorate_files::bytes_of;
 use quorate_gateway::Gateway;
 use quorate_gateway::metrics::BOUNDS;
-use quorate_management::planning::desired_state::Goal;
+use quorate_management::planning::desired_state::{DesiredState, Goal};
 use quorate_management::service::{LiveView, SlotReport, status};
 use quorate_management::{Instance, Status, Target};
 use quorate_proto::admin::{DatabaseStatus, ElementDetails};
@@ -18,6 +18,7 @@ use super::Running;
 use super::databases::KnownDatabases;
 use super::directory::DataDirectory;
 use super::presence::{Phase, Probed};
+use crate::config::Config;
 use crate::management::founding::Founding;
 use crate::metrics::{self, Metric};
 
@@ -32,6 +33,7 @@ pub(super) struct Observed {
     /// These two say whether it belongs to a grid while nothing runs.
     pub founding: Arc<Founding>,
     pub was_member: bool,
+    pub config: Config,
     pub consensus: tokio::runtime::Handle,
 }
 
@@ -73,20 +75,38 @@ pub(super) fn processor_seconds() -> Option<f64> {
 }
 
 impl Observed {
-    /// Ready is an instance that is in a grid, does not drain, and whose elements of loaded databases have caught up
-    /// and hear their leaders: it takes clients, and the next instance can be stopped.
-    pub(super) fn why_not_ready(&self) -> Option<String> {
-        let Some(running) = self.running.borrow().clone() else {
-            return Some("it is starting or stopping, or belongs to no grid yet".to_owned());
-        };
-        let Some(orders) = running.seat.orders() else {
-            return Some("it has not heard from management yet".to_owned());
-        };
+    /// What runs and its desired state, or why the instance takes no clients whatever its elements do.
+    fn in_service(&self) -> Result<(Arc<Running>, Arc<DesiredState>), &'static str> {
+        let running = self.running.borrow().clone().ok_or("it is starting or stopping, or belongs to no grid yet")?;
+        let orders = running.seat.orders().ok_or("it has not heard from management yet")?;
         if running.stop.drained.is_cancelled() {
-            return Some("it is draining".to_owned());
+            return Err("it is draining");
         }
         if running.peers.is_impaired() {
-            return Some("large packets between it and most other instances are lost".to_owned());
+            return Err("large packets between it and most other instances are lost");
+        }
+        if orders.model.as_ref().is_some_and(|model| super::bootstrap::is_unfinished(&self.config, model)) {
+            return Err("the bootstrap of the grid has not finished");
+        }
+        Ok((running, orders))
+    }
+
+    /// Serving is an instance that clients should be routed to. One replica set without a leader does not count
+    /// against it, since every other instance would be as bad.
+    pub(super) fn why_not_serving(&self) -> Option<String> {
+        let is_cut_off = || self.databases.is_cut_off().then_some("it cannot reach any replica set");
+        self.in_service().err().or_else(is_cut_off).map(str::to_owned)
+    }
+
+    /// Ready is an instance that is serving, is not being rebuilt, and whose elements of loaded databases have caught
+    /// up and hear their leaders: the next instance can be stopped.
+    pub(super) fn why_not_ready(&self) -> Option<String> {
+        let (running, orders) = match self.in_service() {
+            Ok(found) => found,
+            Err(why) => return Some(why.to_owned()),
+        };
+        if orders.model.as_ref().is_some_and(|model| model.is_being_rebuilt(running.membership.instance)) {
+            return Some("it is being rebuilt; see quorate-admin gridBalance".to_owned());
         }
         let reports = running.elements.reports();
         let of_element =
@@ -102,7 +122,7 @@ impl Observed {
                 };
                 Some(format!("element {} of database {} is {why}", order.element, order.database_name))
             });
-        of_element.or_else(|| self.databases.is_cut_off().then(|| "it cannot reach any replica set".to_owned()))
+        of_element.or_else(|| self.why_not_serving())
     }
 
     /// Answers only if consensus gets something done, and after it has read from each store.
@@ -274,6 +294,7 @@ impl Observed {
         each(metrics::ELEMENT_PREPARED, |details| details.prepared.into());
         each(metrics::ELEMENT_OLDEST_PREPARED, |details| details.prepared_ms / 1000);
         each(metrics::ELEMENT_SIZE, |details| details.bytes);
+        each(metrics::ELEMENT_DEAD, |details| details.dead_bytes);
         each(metrics::ELEMENT_UNAPPLIED_ENTRIES, |details| details.last.saturating_sub(details.applied));
     }
 }

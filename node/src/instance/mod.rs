@@ -8,6 +8,7 @@
 //! priority for long queries, so that it does not hold up short ones.
 
 mod backups;
+mod bootstrap;
 mod console;
 mod creations;
 mod database_changes;
@@ -33,6 +34,7 @@ mod spill;
 mod verify;
 mod watchdog;
 
+pub(crate) use bootstrap::read_verifier;
 pub use drain::Stop;
 pub use watchdog::SERVING_THREADS;
 
@@ -237,6 +239,7 @@ struct Instance {
 
 impl Instance {
     async fn run(self, mut identity: Identity, listeners: Listeners) -> anyhow::Result<()> {
+        let bootstrap = bootstrap::Bootstrap::new(&self.config, identity.grid.is_some())?;
         self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.directory.clone().watch_identity()));
         // Before any door opens.
         if let Some(credentials) = &self.credentials
@@ -303,9 +306,10 @@ impl Instance {
             credentials: self.credentials.clone(),
             founding: founding.clone(),
             was_member: identity.grid.is_some(),
+            config: self.config.clone(),
             consensus: self.consensus.clone(),
         };
-        let console = console::Console::new(self.config.clone(), observed, port);
+        let console = console::Console::new(self.config.clone(), observed, port.clone());
         self.peers.register(
             console::SERVICE,
             Arc::new(console::Receiver(Arc::downgrade(&console), tokio::runtime::Handle::current())),
@@ -318,7 +322,10 @@ impl Instance {
         // Not later: without a grid it would wait for an operator, who waits for it.
         systemd::notify("READY=1");
 
-        let entered = self.enter(&mut identity, &founding, founded).await;
+        if let Some(bootstrap) = bootstrap {
+            self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(bootstrap.run(port.clone())));
+        }
+        let entered = self.enter(&mut identity, port, founded).await;
         if let Ok(Some(running)) = &entered {
             let drained = async {
                 self.stop.drained.cancelled().await;
@@ -353,7 +360,7 @@ impl Instance {
     async fn enter(
         &self,
         identity: &mut Identity,
-        founding: &Arc<Founding>,
+        port: Arc<OperatorPort>,
         founded: oneshot::Receiver<Membership>,
     ) -> anyhow::Result<Option<Arc<Running>>> {
         let membership = match identity.grid.clone() {
@@ -361,7 +368,7 @@ impl Instance {
             None => {
                 let founded = tokio::select! {
                     membership = founded => membership.ok(),
-                    membership = self.join() => Some(membership?),
+                    membership = self.join(&port) => Some(membership?),
                     () = self.stop.now.cancelled() => None,
                     () = self.stop.drained.cancelled() => None,
                 };
@@ -373,7 +380,7 @@ impl Instance {
                 membership
             }
         };
-        self.start(membership, identity, founding).await.map(Some)
+        self.start(membership, identity, &port.founding).await.map(Some)
     }
 
     /// Starts what a member of a grid runs.

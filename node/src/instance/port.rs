@@ -61,7 +61,7 @@ impl OperatorPort {
     }
 
     /// Whether the instance is in a grid, which it may have joined since it was started.
-    fn is_member(&self) -> bool {
+    pub(super) fn is_member(&self) -> bool {
         self.member || self.founding.is_member()
     }
 

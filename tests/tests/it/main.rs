@@ -6,6 +6,7 @@ mod admin;
 mod advice;
 mod affinity;
 mod backups;
+mod bootstrap;
 mod certificates;
 mod clients;
 mod concurrent_ddl;

@@ -16,6 +16,15 @@ impl Model {
         self.topology.wanted.leaving.contains(&instance)
     }
 
+    /// Whether an instance has taken the name of one that has not departed yet. Until then it may lack copies or a vote
+    /// in management, although all its elements are up to date.
+    #[must_use]
+    pub fn is_being_rebuilt(&self, instance: InstanceNumber) -> bool {
+        let Some(own) = self.instances.get(&instance) else { return false };
+        let mut leaving = self.topology.wanted.leaving.iter().filter_map(|number| self.instances.get(number));
+        leaving.any(|old| old.full_name() == format!("{}~{}", own.full_name(), old.number))
+    }
+
     /// The placement class of an instance that leaves the choice to the grid.
     pub(crate) fn group_for(&self, spec: &InstanceSpec, k: u32) -> u32 {
         let data = || self.instances.values().filter(|instance| instance.spec.data);

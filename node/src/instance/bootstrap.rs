@@ -1,0 +1,131 @@
+//! Forms a grid from the `bootstrap_` keys: creates it, secures it, and creates its first database.
+//!
+//! Only the first of the `management_peers` creates the grid, and only while all of them answer that they belong to
+//! none. So two lost data directories of three never give a second grid. The later steps belong to whichever instance
+//! is the active manager.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use quorate_management::commands::databases::{self, Definition};
+use quorate_management::commands::roles;
+use quorate_management::model::Isolation;
+use quorate_management::model::roles::Secret;
+use quorate_management::planning::bootstrap::{self, Step, Wanted};
+use quorate_management::service::Port as _;
+use quorate_management::{Command, Model};
+
+use super::port::OperatorPort;
+use crate::config::Config;
+use crate::management::group::now_ms;
+
+const VERIFIER_PREFIX: &str = "SCRAM-SHA-256$";
+
+/// This instance's part in the bootstrap.
+pub(super) struct Bootstrap {
+    config: Config,
+    /// The file may be gone once the grid has been secured.
+    verifier: Option<Result<String, String>>,
+}
+
+fn wanted(config: &Config) -> Wanted {
+    Wanted { password: config.bootstrap.password_file.is_some(), database: config.bootstrap.database.is_some() }
+}
+
+/// Whether this configuration asks for a step that the grid has not completed.
+pub(super) fn is_unfinished(config: &Config, model: &Model) -> bool {
+    config.bootstrap.k.is_some() && bootstrap::next(model, wanted(config)).is_some()
+}
+
+/// The verifier for the first line of a file, which may be one already.
+pub(crate) fn read_verifier(path: &Path) -> anyhow::Result<String> {
+    let text = std::fs::read_to_string(path).map_err(quorate_files::about("read", path))?;
+    let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
+    let line = line.with_context(|| format!("the first line of {} must contain the password", path.display()))?;
+    let Some(rest) = line.strip_prefix(VERIFIER_PREFIX) else { return Ok(quorate_password::verifier(line)) };
+    // The iterations, the salt and two keys.
+    let lengths = Vec::from_iter(rest.split([':', '$']).map(str::len));
+    anyhow::ensure!(matches!(lengths[..], [1..10, 1..100, 44, 44]), "the verifier in {} is damaged", path.display());
+    Ok(line.to_owned())
+}
+
+impl Bootstrap {
+    /// `None` without `bootstrap_k`. Reads the password now, since its file may be a pipe.
+    pub(super) fn new(config: &Config, is_member: bool) -> anyhow::Result<Option<Bootstrap>> {
+        let read = |path| read_verifier(path).map_err(|error| format!("bootstrap_password_file: {error:#}"));
+        match config.bootstrap.password_file.as_deref().map(read) {
+            Some(Err(error)) if !is_member => Err(anyhow::Error::msg(error)),
+            verifier => Ok(config.bootstrap.k.map(|_| Bootstrap { config: config.clone(), verifier })),
+        }
+    }
+
+    /// Returns when the bootstrap has finished. Until then it logs each new obstacle, and retries.
+    pub(super) async fn run(self, port: Arc<OperatorPort>) {
+        let mut logged = String::new();
+        loop {
+            let running = port.running.borrow().clone();
+            let done = match running {
+                None => self.create_grid(&port).await,
+                Some(running) => {
+                    let orders = running.seat.orders();
+                    let model = orders.as_ref().and_then(|orders| orders.model.as_ref());
+                    if model.is_some_and(|model| !is_unfinished(&self.config, model)) {
+                        return;
+                    }
+                    let is_active = running.seat.member().is_some_and(|member| member.group().term().is_some());
+                    if is_active { self.take_step(&port).await } else { Ok(()) }
+                }
+            };
+            if let Err(obstacle) = done.map_err(|error| format!("{error:#}"))
+                && obstacle != logged
+            {
+                tracing::info!(obstacle, "the bootstrap of the grid is waiting");
+                logged = obstacle;
+            }
+            quorate_raft::beat(quorate_raft::CALM).await;
+        }
+    }
+
+    async fn create_grid(&self, port: &OperatorPort) -> anyhow::Result<()> {
+        let is_first = self.config.management_peers.first() == Some(&self.config.peer_address);
+        if let (Some(name), Some(k)) = (&self.config.grid, self.config.bootstrap.k)
+            && is_first
+            && !port.is_member()
+        {
+            port.create_grid(name.clone(), k).await?;
+            tracing::info!(grid = name, "grid created");
+        }
+        Ok(())
+    }
+
+    async fn take_step(&self, port: &OperatorPort) -> anyhow::Result<()> {
+        let (keys, at_ms) = (&self.config.bootstrap, now_ms());
+        // Not the last known model: a new manager may not have applied an operator's password yet.
+        let model = port.read().await?;
+        let command = match (bootstrap::next(&model, wanted(&self.config)), &self.verifier, &keys.database) {
+            _ if model.grid.is_none() => return Ok(()),
+            (Some(Step::Secure), Some(verifier), _) => {
+                let verifier = Secret(verifier.clone().map_err(anyhow::Error::msg)?);
+                let seed = Secret(uuid::Uuid::new_v4().to_string());
+                let change = roles::Change::Secure { superuser: keys.superuser.clone(), verifier, seed };
+                Command::Roles { change, at_ms }
+            }
+            (Some(Step::Create(request)), _, Some(name)) => {
+                let isolation = match keys.isolation.as_str() {
+                    "readCommitted" => Some(Isolation::ReadCommitted),
+                    "repeatableRead" => Some(Isolation::RepeatableRead),
+                    _ => None,
+                };
+                let definition = Definition { name: name.clone(), isolation, ..Definition::default() };
+                let change = databases::Change::Create { request, definition, by: "bootstrap".to_owned() };
+                Command::Databases { change, at_ms }
+            }
+            _ => return Ok(()),
+        };
+        // A refusal must not fill the management log while too few instances have joined.
+        Model::clone(&model).apply(&command)?;
+        port.propose(command).await??;
+        Ok(())
+    }
+}
