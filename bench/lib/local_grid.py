@@ -3,6 +3,7 @@
 import re
 import subprocess
 import time
+from pathlib import Path
 
 from servers import Server, free_ports, run
 
@@ -20,13 +21,24 @@ class LocalGrid(Server):
         base = free_ports(2 * instances, first_port)
         self.ports = [*range(base, base + instances)]
         self.peer_ports = self.advertised_ports = [port + instances for port in self.ports]
+        self.options: dict[str, str] = {}
         self.instances: list[subprocess.Popen[bytes]] = []
 
     @property
     def managers(self) -> str:
         return ",".join(f"127.0.0.1:{port}" for port in self.advertised_ports[:MANAGERS])
 
-    def start(self, replica_sets: int, placement: str | None = None) -> None:
+    @property
+    def url(self) -> str:
+        return f"postgresql://{self.user}@127.0.0.1:{self.ports[0]}/{self.database}"
+
+    def anonymous_mib(self) -> list[float]:
+        """The resident memory of each instance, without the program's own pages."""
+        statuses = (Path(f"/proc/{pid}/status").read_text(encoding="utf-8") for pid in self.roots)
+        return [int(re.findall(r"RssAnon:\s+(\d+)", status)[0]) / 1024 for status in statuses]
+
+    def _launch(self) -> None:
+        self.instances = []
         ports = zip(self.ports, self.peer_ports, self.advertised_ports, strict=True)
         for number, (sql, peer, advertised) in enumerate(ports, 1):
             options = {
@@ -40,10 +52,20 @@ class LocalGrid(Server):
                 "memory-limit": "512MiB",
             }
             command = [self.program, "start", "--exit-with-parent", "--single-host"]
-            command += [f"--{name}={value}" for name, value in options.items()]
+            command += [f"--{name}={value}" for name, value in (options | self.options).items()]
             with open(f"{self.folder}/{number}.log", "w", encoding="utf-8") as log:
                 self.instances.append(subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log))
         self.roots = [instance.pid for instance in self.instances]
+
+    def restart(self) -> None:
+        """Kills all instances, and returns when the database is healthy again."""
+        self.stop()
+        self._launch()
+        time.sleep(5)
+        self.admin("dbOpen bench -wait")
+
+    def start(self, replica_sets: int, placement: str | None = None) -> None:
+        self._launch()
         self.admin("gridCreate bench")
         deadline = time.time() + START_SECONDS
         while len(set(re.findall(r"host\d+", self.admin("instanceList")))) < len(self.instances):

@@ -1,0 +1,129 @@
+"""Measures what a grid of three instances pays for objects that it does not use, and for rows that have not changed.
+
+Times are CPU times of all instances together.
+"""
+
+import argparse
+import statistics
+import tempfile
+import time
+from collections.abc import Callable
+
+import psycopg
+
+import peers
+from local_grid import LocalGrid
+from peers import Connection
+
+RATIO_MAX = 2
+DATABASES, IDLE_MIB_MAX, IDLE_CORES_MAX = 100, 200, 0.05
+ROWS = 1_000_000
+
+
+def cpu_ms(grid: LocalGrid, connection: Connection, statements: list[str]) -> float:
+    time.sleep(1)
+    before = grid.cpu()
+    for statement in statements:
+        connection.execute(statement, prepare=False)
+    return (grid.cpu() - before) * 1000 / len(statements)
+
+
+def judge(subject: str, few: float, many: float) -> bool:
+    is_met = many <= RATIO_MAX * few
+    print(f"{subject}: {few:.2f} and {many:.2f} ms (at most {RATIO_MAX} times: {peers.verdict(is_met)})", flush=True)
+    return is_met
+
+
+def partitions(grid: LocalGrid, connection: Connection) -> bool:
+    constant, late = [], []
+    for count in (10, 1000):
+        connection.execute(f"CREATE TABLE p{count} (id int, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
+        for day in range(count):
+            connection.execute(f"CREATE TABLE p{count}_{day} PARTITION OF p{count} FOR VALUES FROM ({day}) TO ({day + 1})")
+        insert = f"INSERT INTO p{count} VALUES ({{}}, {{}})".format
+        constant.append(cpu_ms(grid, connection, [insert(row, row % count) for row in range(500)]))
+        late.append(cpu_ms(grid, connection, [insert(-row, f"(SELECT {row % count})") for row in range(1, 200)]))
+    return all(
+        [
+            judge("INSERT beside 10 and 1,000 partitions", *constant),
+            judge("The same with a key that is computed at run time", *late),
+        ]
+    )
+
+
+def schemas(grid: LocalGrid, connection: Connection) -> bool:
+    costs = []
+    for numbers in (range(10), range(10, 500)):
+        for number in numbers:
+            tables = (f"CREATE TABLE s{number}.t{table} (id serial PRIMARY KEY, name text)" for table in range(4))
+            connection.execute(f"CREATE SCHEMA s{number}; {'; '.join(tables)}")
+        changes = [f"ALTER TABLE s{run % 10}.t0 ADD c{numbers.stop}_{run} int" for run in range(100)]
+        costs.append(cpu_ms(grid, connection, changes))
+    return judge("ADD COLUMN beside 10 and 500 schemas", *costs)
+
+
+def databases(grid: LocalGrid, connection: Connection) -> bool:
+    def idle() -> tuple[float, float]:
+        time.sleep(35)
+        before = grid.cpu()
+        time.sleep(30)
+        return (grid.cpu() - before) / 30, statistics.mean(grid.anonymous_mib())
+
+    before = idle()
+    for number in range(DATABASES):
+        connection.execute(f"CREATE DATABASE idle{number}")
+    cores, mib = (new - old for new, old in zip(idle(), before, strict=True))
+    print(f"{DATABASES} idle databases add {mib:.0f} MiB to an instance ({peers.verdict(mib < IDLE_MIB_MAX)})")
+    print(f"They add {cores:.1%} of a core to the grid ({peers.verdict(cores < IDLE_CORES_MAX)})", flush=True)
+    return mib < IDLE_MIB_MAX and cores < IDLE_CORES_MAX
+
+
+def increment(grid: LocalGrid, connection: Connection) -> bool:
+    def backup_ms() -> float:
+        before = grid.cpu()
+        grid.admin(f"dbBackup bench -to {location} -incremental")
+        return (grid.cpu() - before) * 1000
+
+    def one_row_ms() -> float:
+        grid.sql("UPDATE many SET n = n + 1 WHERE id = 7")
+        return backup_ms()
+
+    with tempfile.TemporaryDirectory(prefix="quorate-bench-") as location:
+        connection.execute("CREATE TABLE many (id int PRIMARY KEY, n int)")
+        for first in range(0, ROWS, 10_000):
+            connection.execute(f"INSERT INTO many SELECT generate_series({first}, {first + 9999}), 0")
+        time.sleep(35)
+        full, first_increment = backup_ms(), one_row_ms()
+        grid.restart()
+        restarted = one_row_ms()
+    print(f"A full backup of {ROWS} rows: {full:.0f} ms; one row: {first_increment:.0f}; after a restart: {restarted:.0f}")
+    return True
+
+
+CASES: dict[str, Callable[[LocalGrid, Connection], bool]] = {
+    case.__name__: case for case in (partitions, schemas, databases, increment)
+}
+
+
+def main() -> bool:
+    parser = argparse.ArgumentParser(prog="bench/objects", description=__doc__)
+    parser.add_argument("cases", nargs="*", metavar="CASE", help=f"default: all ({', '.join(CASES)})")
+    parser.add_argument("--quorate", required=True, metavar="BINARY")
+    parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
+    arguments, verdicts = parser.parse_args(), []
+    if unknown := set(arguments.cases) - set(CASES):
+        parser.error(f"unknown case {', '.join(unknown)}")
+    for name in arguments.cases or CASES:
+        with tempfile.TemporaryDirectory(prefix="quorate-bench-") as folder:
+            grid = LocalGrid(arguments.quorate, folder, arguments.base_port, 3)
+            try:
+                grid.start(3, "hash")
+                with psycopg.connect(grid.url, autocommit=True) as connection:
+                    verdicts.append(CASES[name](grid, connection))
+            finally:
+                grid.stop()
+    return all(verdicts)
+
+
+if __name__ == "__main__":
+    peers.run(main)
