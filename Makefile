@@ -4,6 +4,7 @@
 #   make test     build, then the tests, those with real instances too                      (ARGS="name of a test")
 #   make test-quick  only the tests that start no server                                    (ARGS="name of a test")
 #   make test-long   million-row tests and the torture canaries, which make test leaves out (ARGS="name of a test")
+#   make test-cluster  the image and the Helm chart on a Kubernetes control plane; as root  (ARGS=--update)
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
 #   make programs real programs (Django, Redmine, …) on a grid; a regression fails          (ARGS="django --update …")
@@ -23,6 +24,8 @@
 #   make bench-scale-out  the busiest instance's CPU time with 3 and 12 instances           (ARGS="--workloads tpcc …")
 #   make bench-tpch     TPC-H beside PostgreSQL with two synchronous standbys               (ARGS="q06 --scale 1 …")
 #   make bench-catalog  CREATE TABLE and catalog queries beside 10 and 5,000 tables         (ARGS="--many 1000 …")
+#   make bench-aging    CPU time, memory and files over half an hour; space after DELETE    (ARGS="--minutes 6 …")
+#   make bench-objects  the cost of many partitions, schemas and databases; an increment    (ARGS="databases …")
 #   make bench-jsonb    reading one field of stored jsonb documents, beside PostgreSQL      (ARGS="--runs 3 …")
 #   make bench-triggers the CPU time of an UPDATE with row triggers, beside PostgreSQL      (ARGS="--rows 200000 …")
 #   make bench-vectors  the CPU time of an exact vector search, beside pgvector             (ARGS="--dimensions 768 …")
@@ -30,7 +33,7 @@
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
 #   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
-#   make package  a Debian package and a tar archive, for any x86-64 Linux since glibc 2.28, in dist/
+#   make package  a Debian package, a tar archive for any x86-64 Linux since glibc 2.28, and an image, in dist/
 #   make build    the programs quorate, quorate-admin and quorate-torture
 
 SHELL := /bin/bash
@@ -63,8 +66,13 @@ build:
 
 .PHONY: package
 package:
-	@scripts/install-prerequisites build package
-	@programs=$$(scripts/build-portable) && scripts/package "$$programs" dist
+	@scripts/install-prerequisites build package image
+	@programs=$$(scripts/build-portable) && scripts/package "$$programs" dist && scripts/package-image "$$programs" dist
+
+.PHONY: test-cluster
+test-cluster: build
+	@scripts/install-prerequisites package image
+	@image=$$(scripts/package-image "$(BIN)" "$(CARGO_TARGET_DIR)/image") && tests/cluster/run "$$image" $(ARGS)
 
 .PHONY: demo
 demo:
@@ -192,6 +200,10 @@ bench-instructions: build
 
 .PHONY: bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips bench-scale-out
 bench-forum bench-tpcc bench-catalog bench-jsonb bench-triggers bench-vectors bench-round-trips bench-scale-out: bench-%: build
+	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
+
+.PHONY: bench-aging bench-objects
+bench-aging bench-objects: bench-%: build
 	@exec bench/$* --quorate "$(BIN)/quorate" $(ARGS)
 
 .PHONY: bench-tpch

@@ -1,4 +1,4 @@
-# An image from the package:  make package && docker build --file packaging/Dockerfile --tag quorate dist
+# An image on a full Debian base:  make package && docker build --file packaging/Dockerfile --tag quorate dist
 FROM debian:12-slim
 RUN --mount=type=bind,target=/packages \
     groupadd --gid 7500 quorate \
@@ -9,6 +9,5 @@ RUN --mount=type=bind,target=/packages \
 # By number, so that Kubernetes can tell that it is not root.
 USER 7500:7500
 VOLUME /var/lib/quorate
-EXPOSE 7500 7510 7520
-ENTRYPOINT ["quorate"]
-CMD ["start", "--config", "/etc/quorate/quorate.toml"]
+EXPOSE 5432 7500 7510 7520
+ENTRYPOINT ["/usr/lib/quorate/entrypoint"]

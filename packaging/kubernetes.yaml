@@ -1,5 +1,17 @@
-# A grid of three instances. It needs the secret quorate-certificates and the image built from the Dockerfile.
-# See docs/operating/deploy.md for the steps.
+# Three instances that wait for gridCreate, for clusters without Helm. See docs/operating/containers.md.
+# Generated from helm/quorate by: make test-cluster ARGS=--update
+---
+# Source: quorate/templates/grid.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: quorate
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: quorate }
+---
+# Source: quorate/templates/grid.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,6 +25,7 @@ spec:
     - { name: peers, port: 7510 }
     - { name: http, port: 7520 }
 ---
+# Source: quorate/templates/grid.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -22,15 +35,7 @@ spec:
   ports:
     - { name: sql, port: 7500 }
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: quorate
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app: quorate }
----
+# Source: quorate/templates/grid.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -41,10 +46,10 @@ spec:
   # One alone never becomes ready.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: { app: quorate }
+    matchLabels: {"app":"quorate"}
   template:
     metadata:
-      labels: { app: quorate }
+      labels: {"app":"quorate"}
     spec:
       terminationGracePeriodSeconds: 90
       automountServiceAccountToken: false
@@ -52,6 +57,7 @@ spec:
         runAsNonRoot: true
         fsGroup: 7500
         fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       affinity:
         # Each pod counts as a host.
         podAntiAffinity:
@@ -61,7 +67,7 @@ spec:
                 matchLabels: { app: quorate }
       containers:
         - name: quorate
-          image: quorate:latest
+          image: "quorate:0.4.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: POD
@@ -83,15 +89,20 @@ spec:
             - { name: sql, containerPort: 7500 }
             - { name: peers, containerPort: 7510 }
             - { name: http, containerPort: 7520 }
-          readinessProbe:
+          # A new pod counts for rollouts and the disruption budget only once it has all its data, which can take long.
+          startupProbe:
             httpGet: { path: /ready, port: http }
+            periodSeconds: 2
+            failureThreshold: 302400
+          # After that, one replica set without a leader must not take every pod out of the Service.
+          readinessProbe:
+            httpGet: { path: /serving, port: http }
             periodSeconds: 2
           livenessProbe:
             httpGet: { path: /live, port: http }
             timeoutSeconds: 5
             failureThreshold: 6
-          resources:
-            requests: { cpu: "1", memory: 2Gi }
+          resources: {"limits":{"memory":"2560Mi"},"requests":{"cpu":"1","memory":"2Gi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -102,7 +113,9 @@ spec:
       volumes:
         - name: certificates
           # 0440: a key that everybody may read is refused.
-          secret: { secretName: quorate-certificates, defaultMode: 288 }
+          secret:
+            secretName: "quorate-certificates"
+            defaultMode: 288
   volumeClaimTemplates:
     - metadata:
         name: data

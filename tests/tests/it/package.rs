@@ -1,6 +1,6 @@
 //! Three hosts are installed from the package and secured by the commands of the manual, and used from a fourth.
 //!
-//! Each has a network, a name and copies of `/etc`, `/usr` and `/var` of its own. Stand-ins do what `scp` and `systemctl` would; the latter by the unit.
+//! Each has a network, a name and copies of `/etc`, `/usr` and `/var` of its own. Stand-ins do what `ssh` and `systemctl` would; the latter by the unit.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -26,12 +26,13 @@ const BOOT: &str = r#"set -e
         mount -t overlay overlay -o "lowerdir=/$tree,upperdir=$PWD/$tree,workdir=$PWD/$tree.work" /$tree
     done
     rm -f /etc/hosts; printf '127.0.0.1 localhost\n10.0.0.1 alpha\n10.0.0.2 beta\n10.0.0.3 gamma\n' >/etc/hosts
+    rm -f /usr/bin/systemctl; printf '#!/bin/sh\necho "$*" >>/var/systemctl.log\n' >/usr/bin/systemctl; chmod +x /usr/bin/systemctl
     cp ../*.deb .; echo; exec cat"#;
 
-/// `apt-get install FILE` and `scp -r FOLDER root@HOST:PATH`, without a network.
+/// `apt-get install FILE` and `ssh root@HOST COMMAND`, without a network.
 const STAND_INS: &str = r#"set -e
     apt-get() { dpkg --install --no-triggers "$2"; }
-    scp() { local to=${3#root@}; local pid=PID_${to%%:*}; cp -r "$2" "/proc/${!pid}/root${to#*:}"; }
+    ssh() { local pid=PID_${1#root@}; nsenter --mount --uts --net --target "${!pid}" "$2"; }
 "#;
 
 struct Machines {
@@ -128,16 +129,29 @@ async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
     machines.run("laptop", "tar -xf ../*.tar.gz; cp quorate-*/bin/* /usr/bin").await.unwrap();
 
     let mut services = Vec::new();
-    for (prompt, line) in manual() {
-        if line.contains("gridSecure") {
-            let refused = machines.run("laptop", "psql -w 'host=beta port=7500 dbname=app'").await.unwrap_err();
-            assert!(refused.to_string().contains("gridSecure"), "{refused}");
+    let commands = manual();
+    let count = |(prompt, line): &(String, String)| if prompt == "each#" || line.starts_with("for ") { 3 } else { 1 };
+    assert!(commands[1..].iter().map(count).sum::<usize>() <= 8);
+    for (prompt, line) in commands {
+        if prompt == "each#" {
+            for host in &NAMES[..3] {
+                machines.run(host, &line).await.unwrap();
+            }
+        } else if line.starts_with("export") {
+            machines.exports += &format!("{line}\n");
+        } else if line.contains("dbStatus") {
+            let is_healthy = format!("{line} | grep '^Database app: healthy' | grep -v 'not open'");
+            eventually("the grid forms", SETTLE, async || machines.run("laptop", &is_healthy).await).await;
+        } else {
+            machines.run("laptop", &line).await.unwrap();
         }
-        for host in if prompt == "each#" { &NAMES[..3] } else { &NAMES[3..] } {
-            match line.split(' ').next().unwrap() {
-                "systemctl" => services.push(machines.start_service(host).await),
-                "export" => machines.exports += &format!("{line}\n"),
-                _ => drop(machines.run(host, &line).await.unwrap()),
+        if line.contains("ssh") {
+            machines.run("laptop", &line).await.unwrap();
+            let refused = machines.run("laptop", "ssh root@beta sh <alpha.sh").await.unwrap_err();
+            assert!(refused.to_string().contains("Nothing was changed"), "{refused}");
+            for host in &NAMES[..3] {
+                machines.run(host, "grep -x 'enable --now quorate' /var/systemctl.log").await.unwrap();
+                services.push(machines.start_service(host).await);
             }
         }
     }

@@ -1,0 +1,59 @@
+# See docs/operating/containers.md.
+
+image:
+  repository: quorate
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+
+# The number of pods; with zones, a multiple of their number. Change it only with helm upgrade.
+replicas: 3
+# How many pods create and manage the grid. Cannot be changed later.
+managers: 3
+# One StatefulSet and data space group for each zone that is named here. Name k zones. Cannot be changed later.
+zones: []
+# Pods advertise names in this DNS domain; short names if it is empty. Cannot be changed later.
+clusterDomain: cluster.local
+
+# One of the two is required.
+certificates:
+  # A secret with ca.crt, tls.crt and tls.key, from quorate cert instance.
+  secret: ""
+  # The issuerRef of a cert-manager CA issuer, such as { name: quorate-ca, kind: Issuer }.
+  issuer: {}
+
+# How the grid begins. Later changes have no effect on it.
+bootstrap:
+  enabled: true
+  k: 3
+  superuser: postgres
+  # A secret with the key password. Default: the chart generates RELEASE-superuser.
+  passwordSecret: ""
+  # Leave it empty for a grid into which you will restore.
+  database: app
+  isolation: serializable
+
+# A pod whose volume is lost copies its data from the others.
+rebuildIfEmpty: true
+
+storage:
+  size: 20Gi
+  className: ""
+memoryLimit: 1GiB
+resources:
+  requests: { cpu: "1", memory: 2Gi }
+  # At least twice memoryLimit, plus 256Mi.
+  limits: { memory: 2560Mi }
+
+# Further flags of quorate start, and sources of environment variables, such as the credentials for backups.
+extraArgs: []
+envFrom: []
+
+backup:
+  # A bucket that the pods can reach, such as s3://bucket/quorate. Empty for no backups.
+  location: ""
+  schedule: "0 2 * * *"
+  keep: 7
+
+# Adds the alert rules and a PodMonitor. Needs the Prometheus operator.
+monitoring: false
