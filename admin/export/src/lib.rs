@@ -65,10 +65,20 @@ fn said(error: &tokio_postgres::Error) -> String {
 impl Error {
     /// Whether the transaction certainly had no effect, and may succeed if it is retried.
     fn is_rolled_back(&self) -> bool {
+        matches!(self.code(), Some("40001" | "40P01"))
+    }
+
+    /// Whether a unique constraint has refused a row.
+    #[must_use]
+    pub fn is_duplicate_key(&self) -> bool {
+        self.code() == Some("23505")
+    }
+
+    fn code(&self) -> Option<&str> {
         match self {
-            Error::File { why, .. } => why.is_rolled_back(),
-            Error::Database(error) => error.code().is_some_and(|code| matches!(code.code(), "40001" | "40P01")),
-            _ => false,
+            Error::File { why, .. } => why.code(),
+            Error::Database(error) => error.code().map(|code| code.code()),
+            _ => None,
         }
     }
 
@@ -120,6 +130,14 @@ pub async fn export(
     }
     client.batch_execute("COMMIT").await?;
     drafts.finish().map(|()| (epoch, done))
+}
+
+/// Turns off triggers and foreign keys for the session's later imports.
+///
+/// # Errors
+/// 42501 unless its role is a superuser.
+pub async fn disable_triggers(client: &Client) -> Result<(), Error> {
+    Ok(client.batch_execute("SET session_replication_role = replica").await?)
 }
 
 /// Adds the rows of a file, or of those in a directory, to the tables whose names they have: parents before their children. Then the sequences of these go

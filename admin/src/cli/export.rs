@@ -33,6 +33,9 @@ pub struct ImportArgs {
     /// A local TABLE.csv with a header line, a TABLE.parquet, or a directory of such files.
     #[arg(long, value_name = "PATH")]
     pub from: PathBuf,
+    /// Fire no triggers and check no foreign keys, for files that already hold their effects. Needs a superuser.
+    #[arg(long)]
+    pub no_triggers: bool,
     /// CSV field separator: one character, or "tab". Default: detected among comma, semicolon, tab and "|".
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
     pub delimiter: Option<u8>,

@@ -60,11 +60,17 @@ impl Session {
 
     pub(super) async fn db_import(&self, args: &ImportArgs) -> Result<Exit, Failure> {
         let (client, _connection) = self.connect(&args.tables).await?;
+        if args.no_triggers {
+            quorate_export::disable_triggers(&client).await.map_err(|error| failed(&error, "No row was added"))?;
+        }
         let files = quorate_export::import(&client, &args.from, &args.tables.named, &csv_options(args)).await.map_err(
             |error| match &error {
                 // Only the commit's own error does not name a file.
                 Error::Database(lost) if lost.code().is_none_or(|code| code.code() == "40003") => {
                     failed(&error, "Either all rows were imported or none: check the tables before you retry")
+                }
+                _ if error.is_duplicate_key() && !args.no_triggers => {
+                    failed(&error, "No row was added. If a trigger has written that key, pass -noTriggers")
                 }
                 _ => failed(&error, "No row was added"),
             },

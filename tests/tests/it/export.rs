@@ -121,3 +121,21 @@ async fn an_import_is_retried_after_a_serialization_failure() {
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 2);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_with_an_audit_table_is_imported_without_its_trigger() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, ..Options::default() }).await;
+    let (mut session, folder) = (grid.session(1), tempfile::tempdir().unwrap());
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE audit (id int PRIMARY KEY); \
+        CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS \
+            $$ BEGIN INSERT INTO audit VALUES (NEW.id); RETURN NEW; END $$; \
+        CREATE TRIGGER audit AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION audit(); INSERT INTO t VALUES (1)";
+    session.batch(schema).await.unwrap();
+    grid.admin().must(&format!("dbExport demo -to {}", folder.path().display())).await;
+    session.batch("TRUNCATE t, audit").await.unwrap();
+    let import = format!("dbImport demo -from {}", folder.path().display());
+    refused(&grid, &import, "pass -noTriggers").await;
+    grid.admin().must(&format!("{import} -noTriggers")).await;
+    assert_eq!(session.number("SELECT count(*) FROM t JOIN audit USING (id)").await.unwrap(), 1);
+    grid.finish().await;
+}
