@@ -6,6 +6,7 @@ use super::Session;
 use crate::answer::Notice;
 use crate::error::Error;
 use crate::exec::{OrphanReport, mend, orphans};
+use crate::parse::ddl::RelationKind;
 use crate::storage::{Transaction, TransactionOptions, current_catalog};
 
 /// What the client of a query has to know that has gone on without some replica sets.
@@ -36,7 +37,13 @@ impl Session {
     ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
         Box::pin(async move {
             let context = self.own_context();
-            Ok([mend::indexes(&context).await?, mend::sequences(lost, &context).await?].concat())
+            let mut notes = [mend::indexes(&context).await?, mend::sequences(lost, &context).await?].concat();
+            let catalog = current_catalog(&mut *self.database.begin(&TransactionOptions::default())?).await?;
+            let views = catalog.tables().filter(|table| table.kind() == RelationKind::MaterializedView);
+            notes.extend(views.map(|view| {
+                format!("materialized view {} may lack rows: run REFRESH MATERIALIZED VIEW", view.display_name())
+            }));
+            Ok(notes)
         })
     }
 

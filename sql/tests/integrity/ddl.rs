@@ -246,3 +246,11 @@ fn an_endless_index_function_is_reported_and_does_not_stop_a_repair() {
     let is_named = |note: &String| note.contains("Index \"endless\"") && note.contains("f() did not return within");
     assert!(matches!(&notes[..], [note] if is_named(note)), "{notes:?}");
 }
+
+#[test]
+fn a_repair_advises_refreshing_materialized_views() {
+    let mut session = session(MemoryDatabase::new());
+    block_on(run(&mut session, "CREATE MATERIALIZED VIEW kept AS SELECT 1; CREATE VIEW plain AS SELECT 1")).unwrap();
+    let notes = block_on(session.mend_after_loss(&|_| true)).unwrap();
+    assert_eq!(notes, ["materialized view kept may lack rows: run REFRESH MATERIALIZED VIEW"]);
+}

@@ -46,6 +46,9 @@ async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
     let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
     let mut grid = with_homes(options).await;
     let (home, second, third) = (grid.leader(1).await, grid.leader(2).await, grid.leader(3).await);
+    // Neither stores rows, so neither is listed.
+    let rowless = "CREATE VIEW shown AS TABLE heap; CREATE TABLE split (id int) PARTITION BY RANGE (id)";
+    grid.session(home).batch(rowless).await.unwrap();
     let whole = |rows| vec![("heap".to_owned(), rows), ("parent".to_owned(), rows)];
     assert_eq!(lost_whole(&grid, home).await, whole(Some(300)));
     assert_eq!(lost_whole(&grid, second).await, []);

@@ -174,12 +174,12 @@ impl Database {
         )
     }
 
-    /// How many rows one set owns of each table that is not duplicated.
+    /// How many rows one set owns of each table that stores rows and is not duplicated.
     pub fn census(&self, set: SetId) -> BoxFuture<'_, Result<Vec<pb::TableRows>, Error>> {
         Box::pin(async move {
             let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
-            let mut tables: Vec<_> =
-                known.catalog.tables().filter(|table| table.distribution != Distribution::Duplicate).collect();
+            let stored = known.catalog.tables().filter(|table| table.has_storage() && !table.is_partitioned());
+            let mut tables: Vec<_> = stored.filter(|table| table.distribution != Distribution::Duplicate).collect();
             tables.sort_by_cached_key(|table| table.display_name());
             let mut counted = Vec::new();
             for (done, table) in tables.iter().enumerate() {
