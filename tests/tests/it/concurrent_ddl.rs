@@ -176,3 +176,18 @@ async fn create_table_as_reads_a_table_that_another_gateway_has_just_replaced() 
     }
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_insert_of_constants_relies_only_on_the_partitions_of_its_rows() {
+    let grid = Grid::start_with(Options { instances: 1, k: 1, ..Options::default() }).await;
+    let (mut admin, mut writer) = (grid.session(1), grid.session(1));
+    let schema = "CREATE TABLE p (id bigint, n int) PARTITION BY LIST (id);
+        CREATE TABLE one PARTITION OF p FOR VALUES IN (1); CREATE TABLE two PARTITION OF p FOR VALUES IN (2);
+        CREATE TABLE rest PARTITION OF p DEFAULT";
+    admin.batch(schema).await.unwrap();
+    writer.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO p VALUES (1, 0), (3, 0)").await.unwrap();
+    admin.batch("SET lock_timeout = '10s'; TRUNCATE two").await.unwrap();
+    writer.batch("COMMIT").await.unwrap();
+    assert_eq!(admin.number("SELECT one.id + rest.id FROM one, rest").await.unwrap(), 4);
+    grid.finish().await;
+}

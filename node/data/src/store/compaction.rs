@@ -1,5 +1,6 @@
 //! Decides when an element compacts its store to reclaim disk space: after rows were discarded, fully while the disk
-//! is nearly full, and by a sweep after each flush that has changed it. Also reports the element's pending writes to [`Disk`].
+//! is nearly full, and by a sweep after each flush that has changed it. Also reports the element's pending writes to
+//! [`Disk`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,7 +66,7 @@ impl Sweeps {
         }
         self.running = Some(tokio::task::spawn_blocking(move || {
             let (_turn, began) = (turn, Instant::now());
-            let is_complete = replica.sweep(&|bytes| disk.fits(bytes));
+            let is_complete = replica.sweep(&|bytes| disk.space_level() != SpaceLevel::Short && disk.fits(bytes));
             (began.elapsed(), is_complete)
         }));
     }

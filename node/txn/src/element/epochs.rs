@@ -15,7 +15,6 @@ use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
 use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, Failure, Refusal, Selection, Standing};
 use crate::store::changes::Comparison;
-use crate::store::journal::ChangedKeys;
 
 /// How long a transaction that an epoch may contain is waited for before it is called blocked.
 const OUTCOME_PATIENCE: Duration = Duration::from_secs(2);
@@ -120,12 +119,10 @@ impl ReplicaSet {
             return Ok(ChangePage::default());
         }
         self.safe_snapshot(Some(at)).await?;
-        let changed = since.map_or(Ok(None), |since| self.store.changed_keys([since, at], start.clone()..end.clone()));
-        let comparison = Comparison::new(&self.store, since, at);
-        let page = changed.and_then(|changed| match changed {
-            Some(ChangedKeys { keys, resume }) => comparison.pick(&keys, resume),
-            None => comparison.scan(&start, &end),
-        });
+        let comparison = || Comparison::new(&self.store, since, at);
+        let pick = |keys: &[Bytes], resume| comparison().pick(keys, resume);
+        let journaled = |since| self.store.journaled_changes([since, at], start.clone()..end.clone(), pick);
+        let page = since.map_or(Ok(None), journaled).transpose().unwrap_or_else(|| comparison().scan(&start, &end));
         let page = page.map_err(|error| self.fatal(error))?;
         // Only now: what is no longer readable never becomes so again.
         let state = self.state.lock();

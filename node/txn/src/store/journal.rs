@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use super::kv::{Batch, Family, KeyRange};
 use super::{Replicated, Store, StoreError, prefixed};
 use crate::clock::Timestamp;
+use crate::protocol::ChangePage;
 
 pub(super) const PREFIX_JOURNAL: u8 = b'J';
 /// The prefix and the timestamp.
@@ -37,14 +38,6 @@ pub(crate) struct Journal {
     pub(crate) since: Timestamp,
     /// The bytes added since it was last trimmed.
     pub(crate) bytes: u64,
-}
-
-/// Keys that may have changed, ascending.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ChangedKeys {
-    pub(crate) keys: Vec<Bytes>,
-    /// Where the next ones begin, unless these are all.
-    pub(crate) resume: Option<Bytes>,
 }
 
 /// All keys of a range that were written between two epochs.
@@ -110,13 +103,15 @@ impl Window {
 }
 
 impl Store {
-    /// The first keys of a range that were written after the first epoch, up to the second. All outcomes up to that
-    /// must have been applied. `None` if the journal does not reach back so far.
-    pub(crate) fn changed_keys(
+    /// A page of the changes in a range after the first epoch, up to the second. All outcomes up to that must have been
+    /// applied. `compare` gets the first keys that were written, and where the next ones begin. `None` if the journal
+    /// does not reach back so far.
+    pub(crate) fn journaled_changes(
         &self,
         epochs: [Timestamp; 2],
         range: Range<Bytes>,
-    ) -> Result<Option<ChangedKeys>, StoreError> {
+        compare: impl FnOnce(&[Bytes], Option<Bytes>) -> Result<ChangePage, StoreError>,
+    ) -> Result<Option<ChangePage>, StoreError> {
         let kept = {
             let mut windows = self.windows.0.lock();
             let at = windows.iter().position(|window| window.epochs == epochs && window.range.contains(&range.start));
@@ -130,16 +125,34 @@ impl Store {
         let end = (&range.end).min(&window.range.end);
         let mut rest = window.keys.range::<Bytes, _>(&range.start..end).cloned();
         let keys = Vec::from_iter(rest.by_ref().take(KEYS_AT_ONCE));
-        let next = rest.next();
-        let resume = next.clone().or_else(|| (*end < range.end).then(|| end.clone()));
-        if next.is_some() {
+        let page = compare(&keys, rest.next().or_else(|| (*end < range.end).then(|| end.clone())))?;
+        if page.resume.as_ref().is_some_and(|resume| window.range.contains(resume)) {
             let mut windows = self.windows.0.lock();
             if windows.len() == WINDOWS_MAX {
                 windows.pop_front();
             }
             windows.push_back(window);
         }
-        Ok(Some(ChangedKeys { keys, resume }))
+        Ok(Some(page))
+    }
+
+    /// Frees the windows of backups that were given up. To be called when no epoch is held.
+    pub(crate) fn forget_windows(&self) {
+        self.windows.0.lock().clear();
+    }
+
+    /// Removes the entries of a journal that an older program has ended.
+    pub(super) fn remove_ended_journal(&self) -> Result<(), StoreError> {
+        let (start, end, mut batch) = ([PREFIX_JOURNAL], [PREFIX_JOURNAL + 1], None);
+        self.kv.scan(
+            Family::Meta,
+            KeyRange { start: Some(&start), end: Some(&end), reverse: false },
+            &mut |_, _| {
+                batch.insert(Batch::default()).delete_range(Family::Meta, start, end);
+                Ok(ControlFlow::Break(()))
+            },
+        )?;
+        batch.map_or(Ok(()), |batch| self.kv.write(batch))
     }
 
     fn read_window(&self, [since, at]: [Timestamp; 2], range: Range<Bytes>) -> Result<Option<Window>, StoreError> {

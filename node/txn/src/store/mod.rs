@@ -230,6 +230,9 @@ impl Store {
         let (replicated, prepared) = store.load(level)?;
         store.durable.set(replicated.thresholds());
         store.load_outcome_filter()?;
+        if replicated.journal.is_none() {
+            store.remove_ended_journal()?;
+        }
         store.set_backlog(&replicated.backlog);
         let raft_state = store.get(Family::Meta, KEY_RAFT_STATE)?;
         Ok(Opened { store, replicated, prepared, raft_state })

@@ -4,7 +4,7 @@ use super::*;
 use crate::apply::Applier;
 use crate::command::{Applied, Command, Logged, Upkeep};
 use crate::protocol::stamped::{stamp, unstamped_key};
-use crate::protocol::{Hold, Outcome};
+use crate::protocol::{ChangePage, Hold, Outcome};
 use crate::store::kv::{Batch, Family, KeyRange};
 use crate::store::record::{LoggedWrite, PrepareRecord};
 use crate::store::{Opened, Replicated, Store};
@@ -238,8 +238,11 @@ fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
         let (store, mut found) = (Store::open(&StoreLocation::Memory(disk.clone())).unwrap().store, Vec::new());
         let mut next = Some(b("a"));
         while let Some(start) = next {
-            let page = store.changed_keys([Timestamp(since), Timestamp(at)], start..b("z")).unwrap()?;
-            found.extend(page.keys.iter().map(|key| str::from_utf8(&key[1..]).unwrap().parse::<u32>().unwrap()));
+            let note = |keys: &[Bytes], resume| {
+                found.extend(keys.iter().map(|key| str::from_utf8(&key[1..]).unwrap().parse::<u32>().unwrap()));
+                Ok(ChangePage { changes: Vec::new(), resume })
+            };
+            let page = store.journaled_changes([Timestamp(since), Timestamp(at)], start..b("z"), note).unwrap()?;
             next = page.resume;
         }
         Some(found)

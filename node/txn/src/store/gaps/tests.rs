@@ -1,3 +1,5 @@
+//! Scans through gaps find what plain scans find, and meet few entries.
+
 use std::cell::Cell;
 use std::sync::Arc;
 

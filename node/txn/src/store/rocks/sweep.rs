@@ -136,7 +136,7 @@ impl RocksKv {
         let bytes = self.bytes_in(family, &range);
         let dead = if bytes < DEAD_LEAST { 0 } else { self.estimate_dead(family, range.clone(), bytes)? };
         let is_due = dead >= DEAD_LEAST && dead * DEAD_SHARE >= bytes;
-        if is_due && may_write(room_needed(&files, (first, &lowest.last), None).saturating_sub(dead / 2)) {
+        if is_due && may_write(room_needed(&files, (first, &lowest.last), None)) {
             self.rewrite(family, first, &lowest.last);
         } else {
             self.sweep.dead_in_round.fetch_add(dead, Ordering::Relaxed);
