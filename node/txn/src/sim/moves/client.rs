@@ -149,11 +149,12 @@ impl Session {
         grid: &Arc<Grid>,
         gateway: usize,
         start: Bytes,
+        takes_cut: bool,
     ) -> Option<(u32, BTreeMap<Bytes, u32>)> {
         let mut session = Session::begin(grid, gateway).await;
         let (number, known, mut records) = (session.number, session.known.clone(), BTreeMap::new());
         let done = async {
-            if !session.txn.take_cut(&known.map.participants()).await? {
+            if takes_cut && !session.txn.take_cut(&known.map.participants()).await? {
                 return Err(TxnError::conflict());
             }
             for set in known.map.complete() {

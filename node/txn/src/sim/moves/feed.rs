@@ -51,12 +51,13 @@ impl Grid {
     pub(super) async fn consume(self: Arc<Self>) {
         for _ in 0..if self.has_feed() { STEPS } else { 0 } {
             tokio::time::sleep(self.world.rng.ms(5, 300)).await;
-            self.advance_feed(self.world.rng.below(2)).await;
+            self.advance_feed(self.world.rng.below(2), true).await;
         }
     }
 
-    /// Reads the records behind the last one. Returns false if it must be tried again.
-    pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize) -> bool {
+    /// Reads the records behind the last one. Returns false if it must be tried again. The last step, after all
+    /// writers, takes no cut: in some worlds a freeze ends before a message can arrive.
+    pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize, takes_cut: bool) -> bool {
         if !self.has_feed() {
             return true;
         }
@@ -64,7 +65,9 @@ impl Grid {
             Some(key) => [&key[..], &[0]].concat(),
             None => [&STAMPED_PREFIX[..], &1u64.to_be_bytes()].concat(),
         };
-        let Some((reader, records)) = Session::read_records(self, gateway, start.into()).await else { return false };
+        let Some((reader, records)) = Session::read_records(self, gateway, start.into(), takes_cut).await else {
+            return false;
+        };
         if !self.has_feed() {
             return true;
         }
