@@ -39,7 +39,9 @@ def partitions(grid: LocalGrid, connection: Connection) -> bool:
     for count in (10, 1000):
         connection.execute(f"CREATE TABLE p{count} (id int, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
         for day in range(count):
-            connection.execute(f"CREATE TABLE p{count}_{day} PARTITION OF p{count} FOR VALUES FROM ({day}) TO ({day + 1})")
+            connection.execute(
+                f"CREATE TABLE p{count}_{day} PARTITION OF p{count} FOR VALUES FROM ({day}) TO ({day + 1})"
+            )
         insert = f"INSERT INTO p{count} VALUES ({{}}, {{}})".format
         constant.append(cpu_ms(grid, connection, [insert(row, row % count) for row in range(500)]))
         late.append(cpu_ms(grid, connection, [insert(-row, f"(SELECT {row % count})") for row in range(1, 200)]))
@@ -96,7 +98,9 @@ def increment(grid: LocalGrid, connection: Connection) -> bool:
         full, first_increment = backup_ms(), one_row_ms()
         grid.restart()
         restarted = one_row_ms()
-    print(f"A full backup of {ROWS} rows: {full:.0f} ms; one row: {first_increment:.0f}; after a restart: {restarted:.0f}")
+    print(
+        f"A full backup of {ROWS} rows: {full:.0f} ms; one row: {first_increment:.0f}; after a restart: {restarted:.0f}"
+    )
     return True
 
 

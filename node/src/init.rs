@@ -69,8 +69,8 @@ impl InitArgs {
     }
 
     fn managers(&self) -> Vec<String> {
-        let count = if self.hosts.len() >= 3 { self.k().max(3) } else { 1 };
-        self.hosts.iter().take(count as usize).map(|host| Address::new(host, PEER_PORT).to_string()).collect()
+        // Also both of two hosts: a sole manager that has lost its data would create a new grid.
+        self.hosts.iter().take(self.k().max(3) as usize).map(|host| Address::new(host, PEER_PORT).to_string()).collect()
     }
 
     /// The keys that a host adds to the package's file.

@@ -109,7 +109,9 @@ class Release:
         self._api, self._kubelet, self._folder = api, kubelet, folder
         self._program("quorate", "cert", "authority", "authority")
         service = f"quorate.{NAMESPACE}.svc"
-        self._program("quorate", "cert", "instance", "quorate", "--address", service, "--authority=authority", "--out=pods")
+        self._program(
+            "quorate", "cert", "instance", "quorate", "--address", service, "--authority=authority", "--out=pods"
+        )
         run(["kubectl", "create", "secret", "generic", "quorate-certificates", "--from-file", folder / "pods"])
         self.helm("install", SECRET)
         until("the Service has an address", lambda: service in Path("/etc/hosts").read_text())

@@ -4,8 +4,8 @@ import contextlib
 import json
 import os
 import secrets
+import signal
 import ssl
-import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -73,11 +73,10 @@ def started(folder: Path) -> Iterator[Api]:
     ]
     controllers = ["kube-controller-manager", f"--kubeconfig={folder}/kubeconfig", f"--controllers={CONTROLLERS}"]
     controllers += ["--leader-elect=false", "--secure-port=0"]
-    # The server's own certificate names its advertised address and the loopback address.
     api = Api(token, authority)
     with (
         service(["etcd", "--unsafe-no-fsync"], log=folder / "etcd.log", ready=lambda: True),
-        service(server, log=folder / "api.log", ready=api.is_up),
+        service(server, log=folder / "api.log", ready=api.is_up, stop_signal=signal.SIGKILL),
         service(controllers, log=folder / "controllers.log", ready=lambda: True),
     ):
         yield api

@@ -17,7 +17,6 @@ import threading
 import time
 import urllib.error
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
 from programs.harness.process import run
@@ -40,13 +39,13 @@ class Image:
 def prepare_network(hosts: Path) -> None:
     """Must run in network and mount namespaces of the test's own."""
     hosts.write_text("127.0.0.1 localhost\n")
-    script = """ip link set lo up; ip link add pods type bridge; ip address add 10.7.0.1/16 dev pods; ip link set pods up
-        mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns; mount --bind "$0" /etc/hosts"""
+    script = """ip link set lo up; ip link add pods type bridge; ip address add 10.7.0.1/16 dev pods
+        ip link set pods up; mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns; mount --bind "$0" /etc/hosts"""
     run(["sh", "-ec", script, hosts])
 
 
 def now() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
 
 
 class Pod:
@@ -146,7 +145,8 @@ class Pod:
             self._reported = (phase, is_ready)
             conditions = [{"type": "Ready", "status": str(is_ready), "lastTransitionTime": now()}]
             status = {"metadata": {"uid": self.uid}, "status": {"phase": phase, "conditions": conditions}}
-            with contextlib.suppress(urllib.error.HTTPError):
+            # The pod may be gone, and at the end of the test the server too.
+            with contextlib.suppress(OSError):
                 self._kubelet.api.call("PATCH", f"{API}/pods/{self.name}/status", status)
 
 

@@ -75,6 +75,12 @@ fn every_key_can_be_given() {
         deadlock_timeout = '50ms'
         in_doubt_patience = '1s'
         console_login = 'always'
+        bootstrap_k = 3
+        bootstrap_superuser = 'ann'
+        bootstrap_password_file = 'p'
+        bootstrap_database = 'app'
+        bootstrap_isolation = 'readCommitted'
+        rebuild_if_empty = true
         moved = true
         old_copy = true
         drain_timeout = '1min'

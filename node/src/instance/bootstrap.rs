@@ -15,11 +15,13 @@ use quorate_management::model::roles::Secret;
 use quorate_management::planning::bootstrap::{self, Step, Wanted};
 use quorate_management::service::Port as _;
 use quorate_management::{Command, Model};
+use quorate_txn::failpoint;
 
 use super::port::OperatorPort;
 use crate::config::Config;
 use crate::management::group::now_ms;
 
+const AFTER_STEP: &str = "bootstrap.after_step";
 const VERIFIER_PREFIX: &str = "SCRAM-SHA-256$";
 
 /// This instance's part in the bootstrap.
@@ -95,6 +97,7 @@ impl Bootstrap {
         {
             port.create_grid(name.clone(), k).await?;
             tracing::info!(grid = name, "grid created");
+            failpoint::hit(AFTER_STEP);
         }
         Ok(())
     }
@@ -126,6 +129,7 @@ impl Bootstrap {
         // A refusal must not fill the management log while too few instances have joined.
         Model::clone(&model).apply(&command)?;
         port.propose(command).await??;
+        failpoint::hit(AFTER_STEP);
         Ok(())
     }
 }

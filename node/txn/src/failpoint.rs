@@ -25,6 +25,7 @@ pub const CRASHES: &[&str] = &[
     "element.after_outcome",
     "element.while_creating",
     "element.while_destroying",
+    "bootstrap.after_step",
 ];
 
 /// Jobs of the active manager that panic in every attempt: `NAME=panic`.

@@ -8,7 +8,7 @@ image:
 
 # The number of pods; with zones, a multiple of their number. Change it only with helm upgrade.
 replicas: 3
-# How many pods create and manage the grid. Cannot be changed later.
+# How many pods create and manage the grid: at least 3, unless there is only one pod. Cannot be changed later.
 managers: 3
 # One StatefulSet and data space group for each zone that is named here. Name k zones. Cannot be changed later.
 zones: []

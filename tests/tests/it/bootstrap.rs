@@ -1,5 +1,7 @@
 //! A grid forms itself from its configuration, once, and an instance that has lost its data rebuilds itself.
 
+use std::time::{Duration, Instant};
+
 use anyhow::ensure;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::{PASSWORD, retried};
@@ -8,20 +10,26 @@ use quorate_tests::wait::eventually;
 use crate::probes::get;
 
 /// Three secured instances that have just been started, and the addresses of their probes.
-async fn starting(password_file: &std::path::Path) -> (Grid, Vec<String>) {
+async fn starting(password_file: &std::path::Path, failpoints: &[String]) -> (Grid, Vec<String>) {
     std::fs::write(password_file, format!("{PASSWORD}\n")).unwrap();
-    let config = format!(
-        "grid = 'test'\nbootstrap_k = 3\nbootstrap_superuser = 'quorate'\nbootstrap_database = 'demo'\n\
-         bootstrap_isolation = 'readCommitted'\nbootstrap_password_file = '{}'\nrebuild_if_empty = true",
-        password_file.display()
-    );
-    let mut grid = Grid::start_processes(Options { tls: true, config, ..Options::default() }).await;
+    let mut grid = Grid::start_processes(Options { tls: true, ..Options::default() }).await;
     let probes = Vec::from_iter((1..=3).map(|_| format!("127.0.0.1:{}", grid.port())));
     for (number, address) in (1..).zip(&probes) {
         grid.kill(number);
-        grid.configure(number, "http_listen", address);
-        grid.restart(number);
+        for (key, value) in [
+            ("http_listen", address.as_str()),
+            ("grid", "test"),
+            ("bootstrap_k", "3"),
+            ("bootstrap_superuser", "quorate"),
+            ("bootstrap_password_file", password_file.to_str().unwrap()),
+            ("bootstrap_database", "demo"),
+            ("bootstrap_isolation", "readCommitted"),
+            ("rebuild_if_empty", "true"),
+        ] {
+            grid.configure(number, key, value);
+        }
     }
+    (1..=3).for_each(|number| grid.restart_with(number, failpoints));
     (grid, probes)
 }
 
@@ -45,19 +53,23 @@ fn lose_data(grid: &mut Grid, number: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_at_each_step_give_one_secured_grid_and_later_starts_change_nothing() {
+async fn crashes_after_each_step_give_one_secured_grid_and_later_starts_change_nothing() {
     let password = tempfile::NamedTempFile::new().unwrap();
-    let (mut grid, probes) = starting(password.path()).await;
-    for step in ["grid test created", "password authentication is required", "database demo defined"] {
-        eventually(step, SETTLE, async || {
-            ensure!(grid.admin().run(&["gridEvents"]).await.done()?.contains(step));
-            Ok(())
-        })
-        .await;
-        (1..=3).for_each(|number| grid.kill(number));
-        (1..=3).for_each(|number| grid.restart(number));
+    let failpoints = ["bootstrap.after_step=exit".to_owned()];
+    let (mut grid, probes) = starting(password.path(), &failpoints).await;
+    let (deadline, mut crashes) = (Instant::now() + 2 * SETTLE, 0);
+    while !get(&probes[1], "/ready").await.is_ok_and(|(code, _)| code == 200) {
+        assert!(Instant::now() < deadline, "not ready after {crashes} crashes");
+        for number in 1..=3 {
+            if !grid.instance(number).is_running() {
+                crashes += 1;
+                grid.restart_with(number, &failpoints);
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    ready(&probes[1]).await;
+    // A step whose outcome its instance does not learn is no crash.
+    assert!((1..=3).contains(&crashes), "{crashes} crashes");
     let level = retried(SETTLE, || async { grid.session(2).value("SHOW transaction_isolation").await }).await;
     assert_eq!(level.unwrap(), "read committed");
     let stranger = format!("host=127.0.0.1 port={} dbname=demo user=quorate password=x", grid.instance(2).sql_port);
@@ -80,7 +92,7 @@ async fn kills_at_each_step_give_one_secured_grid_and_later_starts_change_nothin
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_instance_is_unready_until_it_is_rebuilt_and_two_never_make_a_new_grid() {
     let password = tempfile::NamedTempFile::new().unwrap();
-    let (mut grid, probes) = starting(password.path()).await;
+    let (mut grid, probes) = starting(password.path(), &[]).await;
     ready(&probes[0]).await;
     grid.settled().await;
     retried(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();

@@ -1,6 +1,7 @@
 //! Three hosts are installed from the package and secured by the commands of the manual, and used from a fourth.
 //!
-//! Each has a network, a name and copies of `/etc`, `/usr` and `/var` of its own. Stand-ins do what `ssh` and `systemctl` would; the latter by the unit.
+//! Each has a network, a name and copies of `/etc`, `/usr` and `/var` of its own. Stand-ins do what `ssh` and
+//! `systemctl` would; the latter by the unit.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -26,7 +27,8 @@ const BOOT: &str = r#"set -e
         mount -t overlay overlay -o "lowerdir=/$tree,upperdir=$PWD/$tree,workdir=$PWD/$tree.work" /$tree
     done
     rm -f /etc/hosts; printf '127.0.0.1 localhost\n10.0.0.1 alpha\n10.0.0.2 beta\n10.0.0.3 gamma\n' >/etc/hosts
-    rm -f /usr/bin/systemctl; printf '#!/bin/sh\necho "$*" >>/var/systemctl.log\n' >/usr/bin/systemctl; chmod +x /usr/bin/systemctl
+    rm -f /usr/bin/systemctl; printf '#!/bin/sh\necho "$*" >>/var/systemctl.log\n' >/usr/bin/systemctl
+    chmod +x /usr/bin/systemctl
     cp ../*.deb .; echo; exec cat"#;
 
 /// `apt-get install FILE` and `ssh root@HOST COMMAND`, without a network.

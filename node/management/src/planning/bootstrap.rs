@@ -35,7 +35,10 @@ pub fn next(model: &Model, wanted: Wanted) -> Option<Step> {
     if wanted.password && model.roles.seed.is_none() {
         return Some(Step::Secure);
     }
-    let failures = (FIRST_REQUEST..).take_while(|request| model.failure_of(*request).is_some()).count() as u64;
+    // By the last one, since the model forgets the oldest.
+    let attempts = model.failed_creations.iter().filter_map(|(request, _)| request.checked_sub(FIRST_REQUEST));
+    let failures =
+        attempts.filter(|attempt| *attempt < u64::from(model.next.database)).max().map_or(0, |last| last + 1);
     let request = FIRST_REQUEST + failures;
     if model.being_created(request).is_some() {
         return Some(Step::Wait);

@@ -7,6 +7,9 @@
 {{- if or (lt (int .Values.replicas) (int .Values.managers)) (lt (int .Values.replicas) (int $bootstrap.k)) }}
 {{- fail "replicas must be at least managers, and at least bootstrap.k" }}
 {{- end }}
+{{- if and (lt (int .Values.managers) 3) (gt (int .Values.replicas) 1) }}
+{{- fail "several pods need at least 3 managers: a sole manager that lost its volume would create a new grid" }}
+{{- end }}
 {{- if and .Values.zones (or (ne (len $sets) (int $bootstrap.k)) (mod .Values.replicas (len $sets))) }}
 {{- fail "zones must name bootstrap.k zones, and replicas must be a multiple of that" }}
 {{- end -}}
