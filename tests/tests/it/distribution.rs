@@ -122,7 +122,8 @@ pub(super) const ALL_KINDS: &str = "
     CREATE INDEX ON child (note);
     CREATE TABLE heap (n int);
     INSERT INTO kind SELECT i, 'kind ' || i FROM generate_series(0, 4) AS g(i);
-    INSERT INTO parent (email, kind) SELECT CASE WHEN i % 10 > 0 THEN i || '@x' END, i % 5 FROM generate_series(1, 300) AS g(i);
+    INSERT INTO parent SELECT i, CASE WHEN i % 10 > 0 THEN i || '@x' END, i % 5 FROM generate_series(1, 300) AS g(i);
+    SELECT setval('parent_id_seq', 300);
     INSERT INTO child SELECT i + 1000, i, 'note ' || i % 7 FROM generate_series(1, 300) AS g(i);
     INSERT INTO heap SELECT generate_series(1, 300)";
 

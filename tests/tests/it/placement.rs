@@ -137,7 +137,7 @@ async fn slot_moves_copies_and_restores_carry_a_home_and_the_option() {
 async fn tables_move_beside_clients_that_never_retry() {
     let grid = with_homes(Options::default()).await;
     let mut admin = grid.session(1);
-    let more = "INSERT INTO parent (kind) SELECT 0 FROM generate_series(1, 400); \
+    let more = "INSERT INTO parent (id, kind) SELECT generate_series(301, 700), 0; \
         ALTER TABLE parent ADD visits int DEFAULT 0; INSERT INTO heap SELECT 1 FROM generate_series(1, 400)";
     admin.batch(more).await.unwrap();
     let has_ended = Cell::new(false);
