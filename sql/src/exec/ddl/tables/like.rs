@@ -1,5 +1,7 @@
 //! CREATE TABLE (LIKE …). The source's parts are turned back into definitions, and created like written ones.
 
+use std::collections::BTreeMap;
+
 use super::Editor;
 use crate::catalog::{Column, Constraint, Index, IndexKey, Part, Role, Table};
 use crate::error::Error;
@@ -82,17 +84,24 @@ impl Editor<'_> {
             let copy = self.table(id).find_constraint(&check.name)?.id();
             copies.push((Part::Constraint(check.id), Part::Constraint(copy)));
         }
+        let mut placements = BTreeMap::new();
         let indexes: Vec<_> = source.visible_indexes().filter(|index| !index.building).collect();
         for index in indexes.into_iter().filter(|_| like.included.contains(&LikeOption::Indexes)) {
             let before: Vec<u32> = self.table(id).visible_indexes().map(|index| index.id).collect();
             self.copy_index(id, source, &index).await?;
             if let Some(copy) = self.table(id).visible_indexes().find(|index| !before.contains(&index.id)) {
+                placements.extend(index.placement.map(|placement| (copy.id, placement)));
                 copies.push((Part::Index(index.id), Part::Index(copy.id)));
                 copies.push((
                     Part::Constraint(Constraint::Key(index).id()),
                     Part::Constraint(Constraint::Key(copy).id()),
                 ));
             }
+        }
+        // As in ALTER INDEX, only an index whose entries are in replica sets has a placement. It has none to move yet.
+        if !placements.is_empty() && !table.is_temporary() && !table.is_partitioned() {
+            let place = |index: &mut Index| index.placement = placements.get(&index.id).copied().or(index.placement);
+            self.edit(id, |table| table.indexes.iter_mut().for_each(place))?;
         }
         if !like.included.contains(&LikeOption::Comments) {
             return Ok(());
