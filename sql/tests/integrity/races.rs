@@ -203,6 +203,52 @@ fn tables_move_without_losing_a_row_or_an_entry() {
     assert!((0..100).any(|seed| simulate(seed, Some(Fault::TablesAreNotCompared), true).is_err()));
 }
 
+/// The gateway is killed after each number of steps in turn, until one attempt gets to its end.
+#[test]
+fn a_killed_change_of_an_index_placement_is_resumed_beside_writers() {
+    let memory = MemoryDatabase::new();
+    let mut deputy = session(memory.clone());
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int); CREATE UNIQUE INDEX ab ON t (a, b);
+        INSERT INTO t SELECT i, i % 9, i FROM generate_series(1, 600) i";
+    block_on(run(&mut deputy, schema)).unwrap();
+    let is_placed = |deputy: &mut Session| {
+        block_on(run(deputy, "SELECT 1 FROM pg_description WHERE objoid = 'ab'::regclass")).unwrap().len() == 1
+    };
+    let mut resumed = 0;
+    for steps in 1.. {
+        let was_placed = is_placed(&mut deputy);
+        let sql = format!("ALTER INDEX ab DISTRIBUTE BY {}", if was_placed { "DEFAULT" } else { "HASH (a)" });
+        let mut owner = session(Shaky { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
+        let mut change = Box::pin(run(&mut owner, &sql));
+        let ended = (0..steps).find_map(|_| change.as_mut().now_or_never());
+        drop(change);
+        drop(owner);
+
+        for write in [
+            format!("UPDATE t SET a = a + 1 WHERE id = {steps}"),
+            format!("DELETE FROM t WHERE id = 600 - {steps}"),
+            format!("INSERT INTO t VALUES (-{steps}, 0, -{steps})"),
+        ] {
+            block_on(run(&mut deputy, &write)).unwrap();
+        }
+        let duplicate = block_on(run(&mut deputy, "INSERT INTO t VALUES (0, 300 % 9, 300)")).unwrap_err();
+        assert_eq!(duplicate.code.as_str(), "23505", "after {steps} steps");
+        for build in block_on(deputy.index_builds()).unwrap() {
+            assert!(block_on(deputy.continue_build(build)).unwrap());
+            assert_ne!(is_placed(&mut deputy), was_placed, "after {steps} steps");
+            resumed += 1;
+        }
+        let reports = block_on(deputy.verify_indexes()).unwrap();
+        let found = Vec::from_iter(reports.iter().map(|report| (report.entries, report.missing, report.surplus)));
+        assert_eq!(found, [(600, 0, 0)], "after {steps} steps");
+        if let Some(result) = ended {
+            result.unwrap();
+            break;
+        }
+    }
+    assert!(resumed >= 5, "{resumed} changes were resumed: that proves little");
+}
+
 #[test]
 fn every_planted_fault_is_found() {
     for (fault, shows_as) in [
