@@ -15,9 +15,9 @@ use std::num::NonZeroU16;
 use quorate_levels::Feature;
 
 use self::cost::ReplicaSets;
-use self::groups::{Group, Layout};
+use self::groups::{Group, Layout, MemberIndex};
 use crate::catalog::definition::{column_list, qualified_name};
-use crate::catalog::{Catalog, SLOTS, Table};
+use crate::catalog::{Catalog, IndexKey, IndexPlacement, SLOTS, Table};
 use crate::coordination::Coordination;
 use crate::error::Error;
 use crate::sampling::recent_statistics;
@@ -34,13 +34,14 @@ pub(crate) struct Constraints<'a> {
     /// The number of replica sets of equal size to advise for; `None` for those that the database has.
     pub(crate) sets: Option<NonZeroU16>,
     pub(crate) may_duplicate: bool,
+    pub(crate) may_place_indexes: bool,
     pub(crate) may_move: &'a (dyn Fn(&Table, &TableStatistics) -> bool + Sync),
 }
 
 impl Constraints<'_> {
     /// For advice that a person reviews.
     pub(crate) const NONE: Constraints<'static> =
-        Constraints { sets: None, may_duplicate: true, may_move: &|_, _| true };
+        Constraints { sets: None, may_duplicate: true, may_place_indexes: true, may_move: &|_, _| true };
 }
 
 /// The proposals, with those of each group together.
@@ -76,16 +77,25 @@ pub(crate) async fn advise(
     let changed = groups.iter().zip(&proposals).filter(|(group, layouts)| group.present() != **layouts);
     for (number, (group, layouts)) in (1..).zip(changed) {
         let [now, after] = [&group.present(), layouts].map(|it| cost::of_group(group, it, &sets).predicted());
-        for (at, layout) in layouts.iter().enumerate().filter(|(at, it)| group.members[*at].present != **it) {
+        let tables = layouts.tables.iter().enumerate().filter(|(at, it)| group.members[*at].present != **it);
+        let tables = tables.map(|(at, layout)| {
             let table = &group.members[at].table;
-            let name = qualified_name(&table.schema.name, &table.name);
+            let statement =
+                format!("ALTER TABLE {} {}", qualified_name(&table.schema.name, &table.name), clause(table, layout));
+            (at, (statement, reason(group, at, layout, &shares, &sets)))
+        });
+        let indexes = group.indexes.iter().zip(&layouts.indexes).filter(|(it, new)| it.index.placement != **new);
+        let indexes = indexes.filter_map(|(index, new)| Some((index.member, index_advice(group, index, (*new)?))));
+        // An index of a table that is not hashed yet gets its placement without a rebuild.
+        for (at, (statement, reason)) in indexes.chain(tables) {
+            let table = &group.members[at].table;
             advice.push(PlacementAdvice {
                 group: number,
                 table: table.id,
                 schema: (*table.schema.name).to_owned(),
                 name: table.name.clone(),
-                statement: format!("ALTER TABLE {name} {}", clause(table, layout)),
-                reason: reason(group, at, layout, &shares, &sets),
+                statement,
+                reason,
                 samples: u32::try_from(group.traces.len()).unwrap_or(u32::MAX),
                 now,
                 after,
@@ -117,6 +127,22 @@ fn clause(table: &Table, layout: &Layout) -> String {
         Layout::RowId => "DISTRIBUTE BY HASH".to_owned(),
         Layout::Duplicate => "DUPLICATE".to_owned(),
     }
+}
+
+/// The statement that places an index, and its reason.
+fn index_advice(group: &Group, member: &MemberIndex, placement: IndexPlacement) -> (String, String) {
+    let (table, index) = (&group.members[member.member].table, &member.index);
+    let (clause, reads) = match placement {
+        IndexPlacement::Hash(parts) => {
+            let columns = column_list(table, &Vec::from_iter(index.keys[..parts].iter().filter_map(IndexKey::column)));
+            (format!("HASH ({columns})"), format!("name ({columns})"))
+        }
+        IndexPlacement::Home(slot) => (format!("HOME ({slot})"), "take the first entries of a range".to_owned()),
+    };
+    (
+        format!("ALTER INDEX {} DISTRIBUTE BY {clause}", qualified_name(&table.schema.name, &index.name)),
+        format!("Its reads {reads}, and will find their entries in one replica set. Writes will need that set too"),
+    )
 }
 
 /// `shares` has each set's fraction of the database's work, now and after all changes.

@@ -150,6 +150,35 @@ fn a_schema_without_a_common_key_is_gathered_in_one_replica_set() {
 }
 
 #[test]
+fn indexes_of_a_spread_table_are_placed_from_six_sets_on_unless_they_are_skewed() {
+    let advice = |owner: &str, sets| {
+        let schema = format!(
+            "CREATE TABLE item (id int PRIMARY KEY, owner int, created int, n int);
+            CREATE INDEX by_owner ON item (owner, created); CREATE INDEX by_time ON item (created);
+            CREATE INDEX unused ON item (n); INSERT INTO item SELECT i, {owner}, i, 0 FROM generate_series(1, 900) i"
+        );
+        let mut client = Client::new(true, &schema);
+        client.work(TRANSACTIONS, |number, rng| match number % 16 {
+            0 => format!("INSERT INTO item VALUES ({number}, 1, {number}, 0)"),
+            1 => "SELECT created FROM item ORDER BY created DESC LIMIT 20".to_owned(),
+            2..8 => format!("SELECT created FROM item WHERE owner = {}", rng.random_range(1..300)),
+            _ => format!("UPDATE item SET n = 0 WHERE id = {}", rng.random_range(1..=900)),
+        });
+        let advice = client.follow(sets);
+        let shortened = clauses(&advice).into_iter().map(|it| it.rsplit_once(" HOME (").map_or(it, |it| it.0));
+        Vec::from_iter(shortened.map(str::to_owned))
+    };
+    let placed = [
+        "ALTER INDEX public.by_owner DISTRIBUTE BY HASH (owner)",
+        "ALTER INDEX public.by_time DISTRIBUTE BY",
+        "item DISTRIBUTE BY HASH (id)",
+    ];
+    assert_eq!(advice("i % 300", 12), placed);
+    assert!(advice("i % 300", 4).iter().all(|it| !it.contains("INDEX")));
+    assert!(advice("i % 300 * (i % 2)", 12).iter().all(|it| !it.contains("by_owner")));
+}
+
+#[test]
 fn schemas_of_tenants_get_homes_in_different_replica_sets() {
     let schema = |tenant| {
         format!(

@@ -4,18 +4,22 @@
 //! that a trace does not determine, such as that of an index entry, is drawn from the trace's position, so that equal
 //! input gives equal costs.
 
-use super::groups::{Group, Layout, is_write, part_slot};
-use crate::catalog::{Index, Table};
+use super::groups::{Assignment, Group, Layout, is_member, is_write, part_slot};
+use crate::catalog::{Index, IndexPlacement, Table};
 use crate::statistics::advice::PredictedCost;
 use crate::statistics::traces::{AccessKind, TracedAccess};
 
 /// The work in each set of a read that asks all of them, with its global read snapshot.
 const FAN_OUT_WORK: f64 = 2.0;
+/// A statement that reads only duplicated rows, in a set of its own instance.
+const NEARBY_WORK: f64 = 0.5;
 const ONE_PHASE_WORK: f64 = 4.0;
 /// For each participant.
 const TWO_PHASE_WORK: f64 = 6.0;
 /// A scan of this many rows costs as much as a request.
 const ROWS_PER_REQUEST: f64 = 200.0;
+/// The rows that a read with a LIMIT is assumed to return.
+const LIMITED_ROWS: f64 = 20.0;
 /// The work of gateways and followers for each unit at a leader. All instances share it.
 const SHARED_WORK: f64 = 1.6;
 
@@ -119,7 +123,8 @@ impl Targets {
     }
 }
 
-/// The number of a table's indexes whose entries would lie apart from their rows. Compare [`Index::is_global`].
+/// The number of a table's indexes whose entries would lie apart from their rows, without those that the group lists.
+/// Compare [`Index::is_global`].
 fn global_indexes(table: &Table, layout: &Layout) -> usize {
     let has_part = |index: &Index, part: usize| index.part_of(table.columns[table.key_columns()[part]].id).is_some();
     let is_global = |index: &&Index| match layout {
@@ -128,7 +133,7 @@ fn global_indexes(table: &Table, layout: &Layout) -> usize {
         Layout::Hash(parts) if parts.iter().all(|part| has_part(index, *part)) => index.global,
         Layout::Hash(_) | Layout::RowId => index.global || index.unique,
     };
-    table.indexes.iter().filter(is_global).count()
+    table.indexes.iter().filter(|index| !is_member(index)).filter(is_global).count()
 }
 
 /// The one set of an access, if its key decides that.
@@ -144,19 +149,51 @@ fn set_of(access: &TracedAccess, layout: &Layout, sets: &ReplicaSets) -> Option<
     }
 }
 
-fn replay(group: &Group, at: usize, layouts: &[Layout], sets: &ReplicaSets, load: &mut Load) {
+/// The sets of a read through an index that has a placement: that of its entries, and those of its rows.
+fn placed_read(
+    group: &Group,
+    access: &TracedAccess,
+    assignment: &Assignment,
+    sets: &ReplicaSets,
+    mut draw: impl FnMut() -> Option<usize>,
+) -> Option<Vec<Option<usize>>> {
+    let layout = &assignment.tables[access.table as usize];
+    let read = access.index.filter(|_| layout.is_hashed())?;
+    let entries = match assignment.indexes[read.id as usize]? {
+        IndexPlacement::Home(slot) => Some(sets.owner(slot)),
+        IndexPlacement::Hash(1) => read.leading.map(|slot| sets.owner(slot)),
+        IndexPlacement::Hash(_) => draw().filter(|_| access.kind == AccessKind::EntryLookup),
+    };
+    let found = if read.leading.is_some() { group.indexes[read.id as usize].rows_per_value } else { f64::INFINITY };
+    let rows = match (read.is_covering, read.is_limited) {
+        (true, _) => 0.0,
+        (false, true) => found.min(LIMITED_ROWS),
+        // So many rows lie in nearly all sets.
+        (false, false) => found.min(3.0 * sets.count as f64),
+    };
+    let own = set_of(access, layout, sets);
+    Some((0..rows.ceil() as usize).map(|_| own.or_else(&mut draw)).chain([entries]).collect())
+}
+
+fn replay(group: &Group, at: usize, assignment: &Assignment, sets: &ReplicaSets, load: &mut Load) {
     let (accesses, weight) = (&group.traces[at].accesses, f64::from(group.traces[at].weight));
     let any_set = |draw: usize| sets.owner(mix(at as u64, draw as u64) as u16);
-    let own_set = |access: &TracedAccess| set_of(access, &layouts[access.table as usize], sets);
+    let layout_of = |access: &TracedAccess| &assignment.tables[access.table as usize];
+    let own_set = |access: &TracedAccess| set_of(access, layout_of(access), sets);
     // Copies are read, and rows without a key are written, in a set that the transaction uses anyway.
     let mut writes = accesses.iter().filter(|access| is_write(access)).chain(accesses);
     let near = writes.find_map(own_set).unwrap_or_else(|| any_set(0));
     let (mut participants, mut draws) = (Targets::default(), 1..);
     let mut draw = || draws.next().map(any_set);
+    let is_of_copy = |it: &TracedAccess| *layout_of(it) == Layout::Duplicate && !is_write(it) && !it.is_validated;
     // The reads of one statement in one table share their requests.
-    for step in accesses.chunk_by(|a, b| (a.statement, a.table) == (b.statement, b.table)) {
-        let (member, layout) = (&group.members[step[0].table as usize], &layouts[step[0].table as usize]);
-        let mut asked = Targets::default();
+    let steps = accesses.chunk_by(|a, b| a.statement == b.statement).flat_map(|statement| {
+        let is_nearby = statement.iter().all(is_of_copy);
+        statement.chunk_by(|a, b| a.table == b.table).map(move |step| (step, is_nearby))
+    });
+    for (step, is_nearby) in steps {
+        let (member, layout) = (&group.members[step[0].table as usize], layout_of(&step[0]));
+        let (mut asked, mut is_placed) = (Targets::default(), false);
         for access in step {
             let set = match layout {
                 Layout::Duplicate if is_write(access) => None,
@@ -166,14 +203,20 @@ fn replay(group: &Group, at: usize, layouts: &[Layout], sets: &ReplicaSets, load
             };
             if is_write(access) {
                 participants.add(set);
-                if access.kind == AccessKind::InsertOrDelete {
+                if access.kind == AccessKind::InsertOrDelete && layout.is_hashed() {
                     (0..global_indexes(&member.table, layout)).for_each(|_| participants.add(draw()));
+                    for placement in assignment.indexes[member.indexes.clone()].iter().flatten() {
+                        let home = if let IndexPlacement::Home(slot) = placement { Some(*slot) } else { None };
+                        participants.add(home.map(|slot| sets.owner(slot)).or_else(&mut draw));
+                    }
                 }
                 continue;
             }
+            let placed = placed_read(group, access, assignment, sets, &mut draw);
+            is_placed |= placed.is_some();
             // The entry's set, and then the row's.
             let is_indirect = set.is_none() && access.kind == AccessKind::EntryLookup;
-            for set in if is_indirect { [draw(), draw()] } else { [set; 2] } {
+            for set in placed.unwrap_or_else(|| if is_indirect { vec![draw(), draw()] } else { vec![set] }) {
                 asked.add(set);
                 if access.is_validated {
                     participants.add(set);
@@ -182,7 +225,13 @@ fn replay(group: &Group, at: usize, layouts: &[Layout], sets: &ReplicaSets, load
         }
         let (count, is_scan) = (asked.count(sets) as f64, step.iter().any(|access| access.kind == AccessKind::Scan));
         let scanned = if is_scan { member.rows / ROWS_PER_REQUEST / count } else { 0.0 };
-        asked.charge(weight * (scanned + if asked.is_all { FAN_OUT_WORK } else { 1.0 }), load);
+        if is_nearby {
+            // Clients are assumed to use all instances alike.
+            load.work.iter_mut().for_each(|sum| *sum += weight * (scanned + NEARBY_WORK) / sets.count as f64);
+        } else {
+            let is_wide = asked.is_all || (is_placed && count > 1.0);
+            asked.charge(weight * (scanned + if is_wide { FAN_OUT_WORK } else { 1.0 }), load);
+        }
         load.requests += weight * count;
     }
     load.transactions += weight;
@@ -199,24 +248,24 @@ fn replay(group: &Group, at: usize, layouts: &[Layout], sets: &ReplicaSets, load
     }
 }
 
-fn of_traces(group: &Group, traces: impl Iterator<Item = usize>, layouts: &[Layout], sets: &ReplicaSets) -> Load {
+fn of_traces(group: &Group, traces: impl Iterator<Item = usize>, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     let mut load = Load { work: vec![0.0; sets.count], transactions: 0.0, requests: 0.0, two_phase: 0.0 };
     traces.for_each(|at| replay(group, at, layouts, sets, &mut load));
     load
 }
 
 /// The load of all of a group's traces.
-pub(super) fn of_group(group: &Group, layouts: &[Layout], sets: &ReplicaSets) -> Load {
+pub(super) fn of_group(group: &Group, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     of_traces(group, 0..group.traces.len(), layouts, sets)
 }
 
 /// The load of the traces that use one member.
-pub(super) fn of_member(group: &Group, member: usize, layouts: &[Layout], sets: &ReplicaSets) -> Load {
+pub(super) fn of_member(group: &Group, member: usize, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     of_traces(group, group.members[member].traces.iter().copied(), layouts, sets)
 }
 
 /// Each replica set's fraction of the work of all groups.
-pub(super) fn shares(groups: &[Group], layouts: &[Vec<Layout>], sets: &ReplicaSets) -> Vec<f64> {
+pub(super) fn shares(groups: &[Group], layouts: &[Assignment], sets: &ReplicaSets) -> Vec<f64> {
     let loads = Vec::from_iter(groups.iter().zip(layouts).map(|(group, layouts)| of_group(group, layouts, sets)));
     let total: f64 = loads.iter().map(Load::total).sum();
     (0..sets.count).map(|set| loads.iter().map(|load| load.work[set]).sum::<f64>() / total).collect()

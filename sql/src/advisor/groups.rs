@@ -1,11 +1,14 @@
-//! Splits the traced tables into groups that share no transaction, and lists the layouts that each table could have.
+//! Splits the traced tables into groups that share no transaction, and lists the layouts that each table and index
+//! could have.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Constraints;
-use crate::catalog::{Distribution, HOME_SLOT, Table};
-use crate::statistics::traces::{AccessKind, KEY_COLUMNS_MAX, Trace, TracedAccess};
+use super::cost::mix;
+use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Table};
+use crate::statistics::traces::{AccessKind, IndexRead, KEY_COLUMNS_MAX, Trace, TracedAccess};
 use crate::table_statistics::TableStatistics;
 
 /// A part of a key can spread a table if it has this many values for each replica set.
@@ -16,6 +19,8 @@ const DUPLICATE_BYTES_MAX: i64 = 64 << 20;
 const DUPLICATE_WRITES_MAX: f64 = 0.01;
 /// A larger table that has spread is not gathered in one replica set.
 const GATHER_BYTES_MAX: i64 = 1 << 30;
+/// With fewer replica sets, a placed index saves its readers too little.
+const INDEX_SETS_MIN: usize = 6;
 
 /// Where a table's rows are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +43,11 @@ impl Layout {
         }
     }
 
+    /// Whether the placements of the table's indexes apply.
+    pub(super) fn is_hashed(&self) -> bool {
+        matches!(self, Layout::Hash(_) | Layout::RowId)
+    }
+
     pub(super) fn home(&self) -> Option<u16> {
         if let Layout::Home(slot) = self { Some(*slot) } else { None }
     }
@@ -52,13 +62,39 @@ pub(super) struct Member {
     pub(super) choices: Vec<Layout>,
     /// The positions of the group's traces that use it.
     pub(super) traces: Vec<usize>,
+    /// The positions of its indexes in the group.
+    pub(super) indexes: Range<usize>,
 }
 
-/// Tables that transactions use together. In its traces, a table is named by its position in `members`.
+/// An index of a member whose entries lie with their rows unless it has a placement.
+pub(super) struct MemberIndex {
+    /// The position of its table in the group.
+    pub(super) member: usize,
+    pub(super) index: Index,
+    /// The rows that have one value in its first column.
+    pub(super) rows_per_value: f64,
+    /// The placements that it could be given, the hash first. Empty if a user has chosen one.
+    pub(super) choices: Vec<IndexPlacement>,
+}
+
+/// Whether an index is a [`MemberIndex`].
+pub(super) fn is_member(index: &Index) -> bool {
+    index.is_placeable() && !index.unique && !index.global && !index.building
+}
+
+/// Tables that transactions use together. Its traces name tables and indexes by their positions in these lists.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) members: Vec<Member>,
+    pub(super) indexes: Vec<MemberIndex>,
     pub(super) traces: Vec<Trace>,
+}
+
+/// The layouts of a group's members and the placements of its indexes, in the group's order.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Assignment {
+    pub(super) tables: Vec<Layout>,
+    pub(super) indexes: Vec<Option<IndexPlacement>>,
 }
 
 /// The slot of one part of an access's key. Parts that were not recorded go with the last one that was.
@@ -71,8 +107,11 @@ pub(super) fn is_write(access: &TracedAccess) -> bool {
 }
 
 impl Group {
-    pub(super) fn present(&self) -> Vec<Layout> {
-        self.members.iter().map(|member| member.present.clone()).collect()
+    pub(super) fn present(&self) -> Assignment {
+        Assignment {
+            tables: self.members.iter().map(|member| member.present.clone()).collect(),
+            indexes: self.indexes.iter().map(|it| it.index.placement).collect(),
+        }
     }
 
     /// The accesses to a member, each with its weight.
@@ -133,6 +172,24 @@ impl Group {
         choices.push(if key.is_empty() { Layout::RowId } else { Layout::Hash(Vec::from_iter(0..key.len())) });
         choices
     }
+
+    fn index_choices(&self, at: usize, estimates: &TableStatistics, sets: usize) -> Vec<IndexPlacement> {
+        let MemberIndex { member, index, .. } = &self.indexes[at];
+        if sets < INDEX_SETS_MIN || index.placement.is_some() {
+            return Vec::new();
+        }
+        let reads = || self.accesses(*member).filter_map(|(access, _)| access.index).filter(|it| it.id as usize == at);
+        // The set of a very common value would take more than its share of the writes.
+        let spreads = index.keys[0].column().and_then(|id| estimates.columns.get(&id)).is_some_and(|column| {
+            column.distinct >= VALUES_PER_SET * sets as f64
+                && column.most_common.first().is_none_or(|(_, share)| share * sets as f64 <= 1.0)
+        });
+        let hash = (spreads && reads().any(|read| read.leading.is_some())).then_some(IndexPlacement::Hash(1));
+        let has_ranges = reads().any(|read| read.leading.is_none() && read.is_limited);
+        hash.into_iter()
+            .chain(has_ranges.then(|| IndexPlacement::Home(mix(index.id.into(), 0) as u16 % SLOTS)))
+            .collect()
+    }
 }
 
 /// Each table's group, named by the least id in it.
@@ -163,16 +220,27 @@ pub(super) fn split(
     constraints: &Constraints<'_>,
 ) -> Vec<Group> {
     let (roots, mut groups, mut positions) = (connect(&traces), BTreeMap::<u32, Group>::new(), BTreeMap::new());
+    let mut index_positions = BTreeMap::new();
     for (id, (table, estimates)) in tables {
-        let members = &mut groups.entry(roots[id]).or_default().members;
-        positions.insert(*id, members.len());
-        let (present, rows) = (Layout::of(table), estimates.rows);
-        members.push(Member { table: table.clone(), rows, present, choices: Vec::new(), traces: Vec::new() });
+        let Group { members, indexes, .. } = groups.entry(roots[id]).or_default();
+        let (member, first_index, rows) = (members.len(), indexes.len(), estimates.rows);
+        positions.insert(*id, member);
+        for index in table.indexes.iter().filter(|index| is_member(index)) {
+            index_positions.insert((*id, index.id), indexes.len() as u32);
+            let column = index.keys[0].column().and_then(|id| estimates.columns.get(&id));
+            let rows_per_value = rows / column.map_or(1.0, |column| column.distinct.max(1.0));
+            indexes.push(MemberIndex { member, index: index.clone(), rows_per_value, choices: Vec::new() });
+        }
+        let (table, present, indexes) = (table.clone(), Layout::of(table), first_index..indexes.len());
+        members.push(Member { table, rows, present, choices: Vec::new(), traces: Vec::new(), indexes });
     }
     for mut trace in traces {
         let group = groups.entry(roots[&trace.accesses[0].table]).or_default();
         for access in &mut trace.accesses {
             let position = positions[&access.table];
+            let renamed =
+                |read: IndexRead| Some(IndexRead { id: *index_positions.get(&(access.table, read.id))?, ..read });
+            access.index = access.index.and_then(renamed);
             access.table = position as u32;
             let used_by = &mut group.members[position].traces;
             if used_by.last() != Some(&group.traces.len()) {
@@ -183,7 +251,11 @@ pub(super) fn split(
     }
     for group in groups.values_mut() {
         for at in 0..group.members.len() {
-            group.members[at].choices = group.choices(at, &tables[&group.members[at].table.id].1, sets, constraints);
+            let estimates = &tables[&group.members[at].table.id].1;
+            group.members[at].choices = group.choices(at, estimates, sets, constraints);
+            for index in group.members[at].indexes.clone().filter(|_| constraints.may_place_indexes) {
+                group.indexes[index].choices = group.index_choices(index, estimates, sets);
+            }
         }
     }
     groups.into_values().collect()

@@ -1,15 +1,15 @@
 //! Picks the layouts of each group, and then the replica sets of the groups that lie whole in one.
 //!
-//! Moving one table of a group rarely pays by itself, so the search changes one table at a time from three starts: the
-//! present layouts, one home, and the key column that the tables share. A change must gain clearly, so that noise in
-//! the sample proposes nothing, and advice that was followed is not taken back.
+//! Moving one table of a group rarely pays by itself, so the search changes one table or index at a time from three
+//! starts: the present layouts, one home, and the key column that the tables share, also with placed indexes. A change
+//! must gain clearly, so that noise in the sample proposes nothing, and advice that was followed is not taken back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cost::{self, Load, ReplicaSets};
-use super::groups::{Group, Layout, part_slot};
+use super::groups::{Assignment, Group, Layout, part_slot};
 use crate::cancel::yield_now;
-use crate::catalog::{HOME_SLOT, SLOTS};
+use crate::catalog::{HOME_SLOT, IndexPlacement, SLOTS};
 use crate::statistics::traces::Trace;
 
 /// A group with fewer traces stays as it is.
@@ -22,18 +22,34 @@ const TOLERANCE: f64 = 1.02;
 const IMBALANCE_MAX: f64 = 1.2;
 const ROUNDS_MAX: usize = 4;
 
+/// A change of one table or index, which is named by its position in the group.
+enum Change {
+    Table(usize, Layout),
+    Index(usize, Option<IndexPlacement>),
+}
+
+impl Change {
+    /// Makes the change, and becomes the one that takes it back.
+    fn swap_with(&mut self, assignment: &mut Assignment) {
+        match self {
+            Change::Table(at, layout) => std::mem::swap(layout, &mut assignment.tables[*at]),
+            Change::Index(at, placement) => std::mem::swap(placement, &mut assignment.indexes[*at]),
+        }
+    }
+}
+
 /// An assignment for one group that is being improved.
 struct Search<'a> {
     group: &'a Group,
     sets: &'a ReplicaSets,
     /// The work of all other groups.
     others: f64,
-    layouts: Vec<Layout>,
+    layouts: Assignment,
     load: Load,
 }
 
 impl<'a> Search<'a> {
-    fn new(group: &'a Group, layouts: Vec<Layout>, sets: &'a ReplicaSets, others: f64) -> Search<'a> {
+    fn new(group: &'a Group, layouts: Assignment, sets: &'a ReplicaSets, others: f64) -> Search<'a> {
         Search { group, sets, others, load: cost::of_group(group, &layouts, sets), layouts }
     }
 
@@ -41,19 +57,21 @@ impl<'a> Search<'a> {
         self.load.burden(self.others)
     }
 
-    /// Gives a member another layout if the burden is then below `limit`. Returns whether it did.
-    fn try_layout(&mut self, member: usize, layout: &Layout, limit: f64) -> bool {
-        if self.layouts[member] == *layout {
-            return false;
-        }
+    /// Makes a change if the burden is then below `limit`. Returns whether it did.
+    fn try_change(&mut self, mut change: Change, limit: f64) -> bool {
+        let member = match &change {
+            Change::Table(at, layout) if self.layouts.tables[*at] != *layout => *at,
+            Change::Index(at, placement) if self.layouts.indexes[*at] != *placement => self.group.indexes[*at].member,
+            Change::Table(..) | Change::Index(..) => return false,
+        };
         let old = cost::of_member(self.group, member, &self.layouts, self.sets);
-        let previous = std::mem::replace(&mut self.layouts[member], layout.clone());
+        change.swap_with(&mut self.layouts);
         let load = self.load.replacing(&old, &cost::of_member(self.group, member, &self.layouts, self.sets));
         let is_kept = load.burden(self.others) < limit;
         if is_kept {
             self.load = load;
         } else {
-            self.layouts[member] = previous;
+            change.swap_with(&mut self.layouts);
         }
         is_kept
     }
@@ -62,8 +80,15 @@ impl<'a> Search<'a> {
         for _ in 0..ROUNDS_MAX {
             let mut has_changed = false;
             for (at, member) in self.group.members.iter().enumerate() {
-                for layout in &member.choices {
-                    has_changed |= self.try_layout(at, layout, self.burden() / TOLERANCE);
+                // Indexes first: without their placements, a home may be better for the table.
+                let indexes = member.indexes.clone().flat_map(|index| {
+                    let choices = &self.group.indexes[index].choices;
+                    let with_rows = (!choices.is_empty()).then_some(None);
+                    choices.iter().copied().map(Some).chain(with_rows).map(move |it| Change::Index(index, it))
+                });
+                let layouts = member.choices.iter().map(|layout| Change::Table(at, layout.clone()));
+                for change in Vec::from_iter(indexes.chain(layouts)) {
+                    has_changed |= self.try_change(change, self.burden() / TOLERANCE);
                 }
                 yield_now().await;
             }
@@ -77,7 +102,10 @@ impl<'a> Search<'a> {
     fn prune(&mut self) {
         let limit = self.burden() * TOLERANCE;
         for (at, member) in self.group.members.iter().enumerate() {
-            self.try_layout(at, &member.present, limit);
+            self.try_change(Change::Table(at, member.present.clone()), limit);
+        }
+        for (at, index) in self.group.indexes.iter().enumerate() {
+            self.try_change(Change::Index(at, index.index.placement), limit);
         }
     }
 }
@@ -122,10 +150,15 @@ fn by_common_column(group: &Group) -> Vec<Layout> {
     layouts.collect()
 }
 
-async fn best_layouts(group: &Group, sets: &ReplicaSets, others: f64) -> Vec<Layout> {
+async fn best_layouts(group: &Group, sets: &ReplicaSets, others: f64) -> Assignment {
     let mut best = Search::new(group, group.present(), sets, others);
     let mut limit = best.burden() * GAIN;
-    for start in [group.present(), first_choices(group, |layout| layout.home().is_some()), by_common_column(group)] {
+    let with_tables = |tables| Assignment { tables, ..group.present() };
+    let spread = with_tables(by_common_column(group));
+    let indexes = group.indexes.iter().map(|it| it.choices.first().copied().or(it.index.placement)).collect();
+    let placed = Some(Assignment { indexes, ..spread.clone() }).filter(|placed| *placed != spread);
+    let gathered = with_tables(first_choices(group, |layout| layout.home().is_some()));
+    for start in [group.present(), gathered, spread].into_iter().chain(placed) {
         let mut search = Search::new(group, start, sets, others);
         search.descend().await;
         search.prune();
@@ -150,13 +183,13 @@ fn slot_in(set: usize, group: &Group, sets: &ReplicaSets) -> u16 {
 }
 
 /// Moves homes from overloaded replica sets to the least loaded ones, if that clearly relieves the busiest.
-fn balance_homes(groups: &[Group], proposals: &mut [Vec<Layout>], sets: &ReplicaSets) {
+fn balance_homes(groups: &[Group], proposals: &mut [Assignment], sets: &ReplicaSets) {
     let (mut before, mut after, mut homes) = (vec![0.0; sets.count], vec![0.0; sets.count], Vec::new());
     for (at, group) in groups.iter().enumerate() {
         let load = cost::of_group(group, &proposals[at], sets);
         let add_to = |sums: &mut [f64]| sums.iter_mut().zip(&load.work).for_each(|(sum, work)| *sum += work);
         add_to(&mut before);
-        match whole_home(group, &proposals[at]) {
+        match whole_home(group, &proposals[at].tables) {
             Some(slot) => homes.push((at, sets.owner(slot), load.total())),
             None => add_to(&mut after),
         }
@@ -178,13 +211,13 @@ fn balance_homes(groups: &[Group], proposals: &mut [Vec<Layout>], sets: &Replica
     let busiest = |sums: Vec<f64>| sums.into_iter().fold(0.0, f64::max);
     if busiest(after) < GAIN * busiest(before) {
         for (at, set) in moves {
-            proposals[at].fill(Layout::Home(slot_in(set, &groups[at], sets)));
+            proposals[at].tables.fill(Layout::Home(slot_in(set, &groups[at], sets)));
         }
     }
 }
 
-/// The layouts of the members of each group.
-pub(super) async fn propose(groups: &[Group], sets: &ReplicaSets) -> Vec<Vec<Layout>> {
+/// The assignment for each group.
+pub(super) async fn propose(groups: &[Group], sets: &ReplicaSets) -> Vec<Assignment> {
     let work = Vec::from_iter(groups.iter().map(|group| cost::of_group(group, &group.present(), sets).total()));
     let (total, mut proposals) = (work.iter().sum::<f64>(), Vec::new());
     for (group, own) in groups.iter().zip(work) {

@@ -10,7 +10,7 @@ use crate::logical::conditions::KeyValues;
 use crate::logical::expression::{Expr, Scope};
 use crate::physical::access::{Access, Path};
 use crate::physical::index_path::IndexPath;
-use crate::statistics::traces::{AccessKind, KeySlots, Tracer};
+use crate::statistics::traces::{AccessKind, IndexRead, KeySlots, Tracer};
 use crate::storage::Isolation;
 use crate::value::Value;
 
@@ -19,6 +19,7 @@ const KEYS_MAX: usize = 32;
 
 /// The position of a column in its table, and the slots of the values that a read asks for.
 type BoundColumn = (usize, Vec<u16>);
+type Read = (AccessKind, Vec<BoundColumn>, Option<IndexRead>);
 
 fn tracer<'a>(table: &Table, context: &'a StatementContext) -> Option<&'a Tracer> {
     Some(&context.remembered.coordination.member.tracer).filter(|tracer| tracer.is_on() && !table.is_temporary())
@@ -43,8 +44,8 @@ fn slots_of(values: &KeyValues, scope: &Scope<'_>) -> Vec<u16> {
     values.iter().take(KEYS_MAX).filter_map(slot_of).collect()
 }
 
-fn index_read(table: &Table, path: &IndexPath, scope: &Scope<'_>) -> (AccessKind, Vec<BoundColumn>) {
-    let index = &path.bound.index;
+fn index_read(access: &Access, path: &IndexPath, scope: &Scope<'_>) -> Read {
+    let (table, index) = (&access.table, &path.bound.index);
     let is_whole = path.equal.len() == index.keys.len() && path.equal.iter().all(Option::is_some);
     let parts = index.keys.iter().zip(&path.equal);
     let bound = parts.filter_map(|(part, values)| Some((table.position(part.column()?), values.as_ref()?)));
@@ -54,7 +55,9 @@ fn index_read(table: &Table, path: &IndexPath, scope: &Scope<'_>) -> (AccessKind
         None => is_whole && (index.unique || index.global),
     };
     let kind = if is_lookup { AccessKind::EntryLookup } else { AccessKind::Read };
-    (kind, bound.map(|(position, values)| (position, slots_of(values, scope))).collect())
+    let leading = path.equal.first().and_then(|values| slots_of(values.as_ref()?, scope).first().copied());
+    let entries = IndexRead { id: index.id, leading, is_covering: path.covering, is_limited: access.limited };
+    (kind, bound.map(|(position, values)| (position, slots_of(values, scope))).collect(), Some(entries))
 }
 
 /// Records the start of a read.
@@ -63,25 +66,25 @@ pub(super) fn trace_read(access: &Access, run: &Frame<'_>) {
     let Some(tracer) = tracer(table, &run.context).filter(|_| access.past.is_none()) else { return };
     let (scope, columns) = (run.scope(), table.key_columns().iter().copied());
     let reads = match &access.path {
-        path if path.is_full_scan() && !access.limited => vec![(AccessKind::Scan, Vec::new())],
+        path if path.is_full_scan() && !access.limited => vec![(AccessKind::Scan, Vec::new(), None)],
         Path::Keys(values) => {
-            vec![(AccessKind::Read, columns.zip(values.iter().map(|values| slots_of(values, &scope))).collect())]
+            vec![(AccessKind::Read, columns.zip(values.iter().map(|values| slots_of(values, &scope))).collect(), None)]
         }
         Path::Range(range) => {
             let slots = range.prefix.iter().map(|value| slots_of(&KeyValues::One(value.clone()), &scope));
-            vec![(AccessKind::Read, columns.zip(slots).collect())]
+            vec![(AccessKind::Read, columns.zip(slots).collect(), None)]
         }
-        path => path.index_paths().iter().map(|path| index_read(table, path, &scope)).collect(),
+        path => path.index_paths().iter().map(|path| index_read(access, path, &scope)).collect(),
     };
     let is_validated = run.context.settings.isolation() == Isolation::Serializable
         || (access.lock.is_some() && matches!(access.path, Path::Keys(_)));
-    for (kind, bound) in reads {
+    for (kind, bound, index) in reads {
         for turn in 0..bound.iter().map(|(_, slots)| slots.len()).fold(1, usize::max) {
             let slot_at = |position| {
                 let (_, slots) = bound.iter().find(|(column, _)| *column == position)?;
                 slots.get(turn.checked_rem(slots.len())?).copied()
             };
-            tracer.record(table.id, kind, is_validated, key_slots(table, slot_at));
+            tracer.record(table.id, kind, is_validated, key_slots(table, slot_at), index);
         }
     }
 }
@@ -90,7 +93,7 @@ pub(super) fn trace_read(access: &Access, run: &Frame<'_>) {
 pub(super) fn trace_change(table: &Table, old: Option<&[Value]>, new: Option<&[Value]>, context: &StatementContext) {
     let Some((tracer, row)) = tracer(table, context).zip(new.or(old)) else { return };
     let kind = if old.is_some() && new.is_some() { AccessKind::Update } else { AccessKind::InsertOrDelete };
-    tracer.record(table.id, kind, false, key_slots(table, |position| slot_of(&row[position])));
+    tracer.record(table.id, kind, false, key_slots(table, |position| slot_of(&row[position])), None);
     for key in table.foreign_keys.iter().filter(|_| new.is_some()) {
         let values = table.pick(&key.columns, row);
         let is_checked =
@@ -99,6 +102,6 @@ pub(super) fn trace_change(table: &Table, old: Option<&[Value]>, new: Option<&[V
         let slot_at = |position: usize| {
             slot_of(&values[key.referenced.iter().position(|id| *id == parent.columns[position].id)?])
         };
-        tracer.record(parent.id, AccessKind::EntryLookup, true, key_slots(parent, slot_at));
+        tracer.record(parent.id, AccessKind::EntryLookup, true, key_slots(parent, slot_at), None);
     }
 }

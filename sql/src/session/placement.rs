@@ -144,7 +144,9 @@ impl Session {
             let may_move = |table: &Table, estimates: &TableStatistics| {
                 !moved.contains_key(&table.id) && may_move(table, estimates, free_disk)
             };
-            let constraints = Constraints { sets: None, may_duplicate: policy.may_duplicate, may_move: &may_move };
+            // A placed index makes writes depend on a further set, and would become a marker in dumps.
+            let Policy { may_duplicate, .. } = policy;
+            let constraints = Constraints { sets: None, may_duplicate, may_place_indexes: false, may_move: &may_move };
             let advice = self.advise(&constraints).await?;
             Ok(reviews.confirmed(&advice))
         })

@@ -11,7 +11,7 @@ pub struct PredictedCost {
     pub busiest_set: f64,
 }
 
-/// A proposed change of one table.
+/// A proposed change of one table, or of one of its indexes.
 #[derive(Clone, Debug, Default)]
 pub struct PlacementAdvice {
     /// Numbers the groups of tables that transactions use together, from 1 on. A group's changes belong together.

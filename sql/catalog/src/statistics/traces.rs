@@ -48,6 +48,18 @@ pub enum AccessKind {
     InsertOrDelete,
 }
 
+/// The entries that a read through an index asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct IndexRead {
+    pub id: u32,
+    /// The slot of the value that the read gives for the index's first column.
+    pub leading: Option<u16>,
+    /// The entries have all columns that are wanted.
+    pub is_covering: bool,
+    /// A LIMIT ends the read.
+    pub is_limited: bool,
+}
+
 /// One access to a table. The order puts those of one statement and table together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TracedAccess {
@@ -58,6 +70,7 @@ pub struct TracedAccess {
     /// The commit relies on the read, so its replica set takes part in that.
     pub is_validated: bool,
     pub key: KeySlots,
+    pub index: Option<IndexRead>,
 }
 
 /// A committed transaction.
@@ -103,9 +116,9 @@ impl Tracer {
         }
     }
 
-    pub fn record(&self, table: u32, kind: AccessKind, is_validated: bool, key: KeySlots) {
+    pub fn record(&self, table: u32, kind: AccessKind, is_validated: bool, key: KeySlots, index: Option<IndexRead>) {
         let (trace, statement) = &mut *locked(&self.open);
-        trace.accesses.push(TracedAccess { statement: *statement, table, kind, is_validated, key });
+        trace.accesses.push(TracedAccess { statement: *statement, table, kind, is_validated, key, index });
         if trace.accesses.len() >= TRACE_ACCESSES_MAX {
             self.is_on.store(false, Relaxed);
         }
@@ -186,8 +199,8 @@ mod tests {
     #[test]
     fn memory_is_bounded_and_the_interval_follows_the_load() {
         let (traces, start) = (Traces::default(), Instant::now());
-        let kind = AccessKind::Read;
-        let access = TracedAccess { statement: 0, table: 1, kind, is_validated: false, key: KeySlots::default() };
+        let (kind, key) = (AccessKind::Read, KeySlots::default());
+        let access = TracedAccess { statement: 0, table: 1, kind, is_validated: false, key, index: None };
         let add = |at| traces.add(Trace { weight: 1, accesses: vec![access; 64] }, at);
         (0..20 * ROUND_TRACES).for_each(|_| add(start));
         assert_eq!((traces.recent().len(), traces.doublings.load(Relaxed)), (ACCESSES_MAX / 64, DOUBLINGS_MAX));
