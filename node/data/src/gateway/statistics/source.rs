@@ -14,7 +14,7 @@ use quorate_sql::error::Error;
 use quorate_sql::sampling::{Probe, Source};
 use quorate_sql::storage::{RangeRows, StoredRow};
 use quorate_txn::clock::Timestamp;
-use quorate_txn::coordinator::{Options, ScanRange};
+use quorate_txn::coordinator::{Options, ScanRange, SetReads};
 use quorate_txn::protocol::{ReadAnswer, ReadOp, ReadResult, SetId};
 use quorate_txn::traits::Sets as _;
 
@@ -27,8 +27,8 @@ const PROBE_BYTES: u32 = 1 << 20;
 /// Concurrent requests to leaders, and the time limit for all requests of a round.
 const REQUESTS_MAX: usize = 8;
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Local reads let other tasks run after so many probes.
-const PROBES_PER_YIELD: usize = 32;
+/// The probes in one request to a leader, and those that are read locally before other tasks run.
+const PROBES_AT_ONCE: usize = 32;
 
 pub(super) struct ReplicaSource<'a> {
     database: &'a DatabaseState,
@@ -84,8 +84,9 @@ impl<'a> ReplicaSource<'a> {
         Some(range_rows(rows, resume.is_none()))
     }
 
-    async fn read_at_leader(&self, probe: &Probe, rows_max: u32) -> Result<RangeRows, Error> {
-        let range = ScanRange {
+    /// Reads probes of one replica set, with one request unless their rows do not fit into one response.
+    async fn read_at_leader(&self, probes: Vec<&Probe>, rows_max: u32) -> Result<Vec<RangeRows>, Error> {
+        let range = |probe: &&Probe| ScanRange {
             start: probe.range.start.clone(),
             end: probe.range.end.clone(),
             reverse: probe.reverse,
@@ -94,11 +95,16 @@ impl<'a> ReplicaSource<'a> {
             program: None,
             condition: None,
         };
-        let mut reader = self.database.coordinator.begin(Options::default());
-        let page = reader.scan(self.sets[probe.partition].0, &range).await;
-        reader.rollback();
-        let page = page.map_err(|error| self.database.error(error))?;
-        Ok(range_rows(page.rows, page.resume.is_none()))
+        let mut found = Vec::with_capacity(probes.len());
+        while let left @ [first, ..] = &probes[found.len()..] {
+            let (set, ranges) = (self.sets[first.partition].0, left.iter().map(range).collect());
+            let mut reader = self.database.coordinator.begin(Options::default());
+            let results = reader.read_batch(None, &[SetReads { set, keys: Vec::new(), ranges }]).await;
+            reader.rollback();
+            let pages = results.map_err(|error| self.database.error(error))?.into_iter().flat_map(|it| it.pages);
+            found.extend(pages.map(|page| range_rows(page.rows, page.resume.is_none())));
+        }
+        Ok(found)
     }
 }
 
@@ -115,25 +121,28 @@ impl Source for ReplicaSource<'_> {
     async fn read(&mut self, probes: &[Probe], rows_max: u32) -> Result<Vec<RangeRows>, Error> {
         let source = &*self;
         let mut local = Vec::with_capacity(probes.len());
-        for batch in probes.chunks(PROBES_PER_YIELD) {
+        for batch in probes.chunks(PROBES_AT_ONCE) {
             // The reads may wait for the disk.
             tokio::task::block_in_place(|| {
                 local.extend(batch.iter().map(|probe| source.read_locally(probe, rows_max)))
             });
             tokio::task::yield_now().await;
         }
-        let mut reads = Vec::with_capacity(probes.len());
-        for (probe, rows) in probes.iter().zip(local) {
-            reads.push(async move {
-                match rows {
-                    Some(rows) => Ok(rows),
-                    None if !source.asks_leaders => Err(Error::retry("a replica set does not answer")),
-                    None => Box::pin(source.read_at_leader(probe, rows_max)).await,
-                }
-            });
+        let mut missing = Vec::from_iter((0..probes.len()).filter(|at| local[*at].is_none()));
+        if !missing.is_empty() && !source.asks_leaders {
+            return Err(Error::retry("a replica set does not answer"));
         }
-        let results = futures::stream::iter(reads).buffered(REQUESTS_MAX).try_collect();
+        missing.sort_by_key(|at| probes[*at].partition);
+        let mut reads = Vec::new();
+        for of_set in missing.chunk_by(|a, b| probes[*a].partition == probes[*b].partition) {
+            for request in of_set.chunks(PROBES_AT_ONCE) {
+                reads.push(Box::pin(source.read_at_leader(request.iter().map(|at| &probes[*at]).collect(), rows_max)));
+            }
+        }
+        let remote = futures::stream::iter(reads).buffered(REQUESTS_MAX).try_concat();
         let timed_out = |_| Error::retry("a replica set did not answer in time");
-        tokio::time::timeout(ROUND_TIMEOUT, results).await.map_err(timed_out)?
+        let remote: Vec<RangeRows> = tokio::time::timeout(ROUND_TIMEOUT, remote).await.map_err(timed_out)??;
+        missing.into_iter().zip(remote).for_each(|(at, rows)| local[at] = Some(rows));
+        Ok(local.into_iter().flatten().collect())
     }
 }
