@@ -748,7 +748,7 @@ impl Transaction for SessionTransaction {
         if self.altered.is_none() && !self.changes.is_empty() {
             Box::pin(self.write_record()).await?;
         }
-        self.compare_pending().await?;
+        self.compare_for_commit().await?;
         if self.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
             Box::pin(self.end_optimism()).await?;
         }

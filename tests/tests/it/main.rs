@@ -95,4 +95,5 @@ mod topology;
 mod torture;
 mod tpch;
 mod verify_after_moves;
+mod without_element;
 mod witnesses;

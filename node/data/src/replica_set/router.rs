@@ -22,8 +22,8 @@ use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
 use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{
-    Failure, Operation, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Term, Voucher,
-    any_ended,
+    Failure, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Term,
+    Voucher, any_ended, is_system_key,
 };
 use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, Sets};
 use tokio::time::Instant;
@@ -198,12 +198,16 @@ impl Router {
         self.element(set).is_some()
     }
 
+    /// Whether this instance has an element of the set that is in touch with its leader, or with a majority.
+    pub fn is_in_touch(&self, set: SetId) -> bool {
+        self.element(set).and_then(|element| element.group()).is_some_and(|group| group.is_in_touch())
+    }
+
     /// Whether some set may serve this instance: `false` only if a majority of every set is unreachable, also through
     /// other instances. It sends nothing while an element here is in touch with its set.
     pub async fn reaches_any_set(&self) -> bool {
         let sets: Vec<SetId> = self.sets.read().keys().copied().collect();
-        let is_in_touch = |set: &SetId| self.element(*set).and_then(|it| it.group()).is_some_and(|it| it.is_in_touch());
-        if sets.is_empty() || sets.iter().any(is_in_touch) {
+        if sets.is_empty() || sets.iter().any(|set| self.is_in_touch(*set)) {
             return true;
         }
         let probe = async |set: SetId| loop {
@@ -502,6 +506,13 @@ fn is_brief(operation: &Operation) -> bool {
     };
     match operation {
         Operation::Resolve { .. } => true,
+        // The catalog rows that come with a read are in memory.
+        Operation::Read { reads, .. } => {
+            let is_of_row = |read: &&ReadOp| matches!(read, ReadOp::Get { key } if !is_system_key(key));
+            reads.len() <= BRIEF_KEYS
+                && reads.iter().all(|read| matches!(read, ReadOp::Get { .. }))
+                && reads.iter().filter(is_of_row).count() <= BRIEF_ROWS
+        }
         Operation::Claiming(claiming) => claiming.0.key_shares.len() <= BRIEF_ROWS && is_brief(&claiming.1),
         Operation::LockKeys(request) => request.0.keys.len() <= BRIEF_ROWS,
         Operation::LockRows(request) => request.keys.len() <= BRIEF_ROWS,
@@ -542,9 +553,10 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
 
 #[cfg(test)]
 mod tests {
-    use quorate_txn::protocol::TxnId;
+    use quorate_txn::protocol::{Patience, TxnId};
 
     use super::*;
+    use crate::store::catalog::table_key;
 
     #[test]
     fn nothing_that_reads_much_is_served_beside_consensus() {
@@ -568,6 +580,14 @@ mod tests {
         assert_eq!(with(vec![key.clone(); BRIEF_KEYS + 1]), [false; 3]);
         assert_eq!(with(vec![key, Span::range(Bytes::from_static(b"b"), Bytes::from_static(b"c"))]), [false; 3]);
         assert!(!is_brief(&prepare(Vec::new(), 1)), "its staged writes are a range");
+
+        let patience = Patience { txn: None, age: 0, holds_locks: false, limit_ms: 1 };
+        let read = |reads: Vec<ReadOp>| is_brief(&Operation::Read { at: None, proof: true, patience, reads });
+        let (row, catalog_row) = (ReadOp::Get { key: Bytes::from_static(b"a") }, ReadOp::Get { key: table_key(1) });
+        assert!(read([vec![catalog_row; 4], vec![row.clone(); BRIEF_ROWS]].concat()));
+        assert!(!read(vec![row; BRIEF_ROWS + 1]));
+        let (start, end) = (Bytes::from_static(b"b"), Bytes::from_static(b"c"));
+        assert!(!read(vec![ReadOp::Scan { start, end, reverse: false, rows_max: 1, bytes_max: 1, program: None }]));
     }
 
     #[test]

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
 use quorate_txn::coordinator::TxnError;
-use quorate_txn::protocol::SetId;
+use quorate_txn::protocol::{LogIndex, SetId};
 
 use super::SessionTransaction;
 use crate::database::errors::moved;
-use crate::store::catalog::{CatalogSnapshot, MAP, marker_of, table_key};
+use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, marker_of, table_key};
 
 impl SessionTransaction {
     /// The keys of the catalog rows that are still to be compared.
@@ -90,14 +90,51 @@ impl SessionTransaction {
         self.want(id);
     }
 
+    /// A participating set, preferably one led here, which need not wait for a follower to catch up.
+    fn comparing_set(&self) -> SetId {
+        let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
+        led.unwrap_or_else(|| self.reading_set())
+    }
+
+    /// [`Self::compare_pending`] before the commit. Without an element of the set, reading the rows would take a
+    /// request. That is saved while lock responses show that the set's catalog is still the transaction's.
+    pub(super) async fn compare_for_commit(&mut self) -> Result<(), Error> {
+        let has_adopted = self.weak.as_ref().is_some_and(|weak| weak.has_adopted);
+        if !self.pending.is_empty() && self.expected.is_empty() && !self.ddl.has_begun && !has_adopted {
+            let set = self.comparing_set();
+            let index = self.txn.system_index_at_snapshot(set).filter(|_| !self.database.router.has_element(set));
+            if let Some(index) = index
+                && Box::pin(self.confirm_catalog(set, index)).await?
+            {
+                self.txn.rely_on_system_rows(set, self.pending_keys());
+                self.compared.append(&mut self.pending);
+            }
+        }
+        self.compare_pending().await
+    }
+
+    /// Whether a set has had the transaction's catalog since the change to its system rows at `index`.
+    async fn confirm_catalog(&mut self, set: SetId, index: LogIndex) -> Result<bool, Error> {
+        let state = (index, self.known.version);
+        if self.database.confirmed_catalogs.lock().get(&set) == Some(&state) {
+            return Ok(true);
+        }
+        // Only a snapshot that is newer than the lock response is sure to show all changes up to that index.
+        let mut view = self.txn.view();
+        let mut rows = self.txn.get_in(&mut view, set, &[VersionRow::key()]).await.map_err(self.fail())?;
+        let is_current = VersionRow::decode(rows.pop().flatten())? == state.1;
+        if is_current {
+            self.database.confirmed_catalogs.lock().insert(set, state);
+        }
+        Ok(is_current)
+    }
+
     pub(super) async fn compare_pending(&mut self) -> Result<(), Error> {
         if self.pending.is_empty() {
             return Ok(());
         }
         self.take_cut(false).await?;
-        // Uses a participating set, preferably one led here, which need not wait for a follower to catch up.
-        let led = self.wrote_to.iter().copied().find(|set| self.database.router.leads(*set));
-        let set = led.unwrap_or_else(|| self.reading_set());
+        let set = self.comparing_set();
         if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
             Box::pin(self.catch_up(&[set])).await?;
         }

@@ -53,6 +53,20 @@ impl SessionTransaction {
         self.txn.within_cut(self.weak.as_ref().map(|weak| &weak.read_view.view), set)
     }
 
+    /// The set in which the running statement reads duplicated rows. A read view adds no participant to the commit, so
+    /// one that needs no other rows uses an element of this instance. That saves a round trip, and spares the leaders.
+    fn set_of_copies(&mut self) -> SetId {
+        let (usual, router) = (self.reading_set(), &self.database.router);
+        let Some(weak) = self.weak.as_ref().filter(|_| self.scope.reads_only_copies()) else { return usual };
+        let nearest = || {
+            let all = || self.known.sets_from(self.database.gateway.instance() as usize);
+            let led = || all().find(|set| router.leads(*set) && router.is_in_touch(*set));
+            let followed = || all().find(|set| router.is_in_touch(*set));
+            if router.has_element(usual) { usual } else { led().or_else(followed).unwrap_or(usual) }
+        };
+        self.txn.within_cut(Some(&weak.read_view.view), *self.scope.copies_in.get_or_insert_with(nearest))
+    }
+
     /// The set of a home that the running statement uses. A read elsewhere would add a participant to the commit.
     fn home_in_use(&self) -> Option<SetId> {
         let in_view = self.weak.iter().flat_map(|weak| weak.read_view.used.iter());
@@ -145,7 +159,7 @@ impl SessionTransaction {
         let (sets, is_closed) = match placement {
             Placement::Slot(slot) => (vec![self.known.map.owner(slot)], self.is_closed(slot)),
             Placement::AllSlots => (self.complete(), self.has_closed()),
-            Placement::Duplicate => (vec![self.reading_set()], false),
+            Placement::Duplicate => (vec![self.set_of_copies()], false),
         };
         match (self.partial.allowed, is_closed) {
             (false, false) => Ok(sets),

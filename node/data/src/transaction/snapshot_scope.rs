@@ -24,6 +24,8 @@ pub(super) struct StatementScope {
     /// See [`quorate_sql::storage::Transaction::only_planned_tables`].
     pub(super) is_complete: bool,
     sets: Sets,
+    /// The set in which it reads duplicated rows, if it reads no others.
+    pub(super) copies_in: Option<SetId>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -49,6 +51,11 @@ impl StatementScope {
             (Placement::Slot(slot), Sets::One(set)) if known.map.owner(slot) == set => Sets::One(set),
             _ => Sets::Several,
         };
+    }
+
+    /// Whether its snapshot serves only reads of duplicated rows, which any set has.
+    pub(super) fn reads_only_copies(&self) -> bool {
+        self.sets == Sets::Any && self.has_own_snapshot && self.is_complete
     }
 
     fn only_set(&self) -> Option<SetId> {

@@ -32,6 +32,8 @@ const ROUND_TRIP: Duration = Duration::from_millis(40);
 struct Metered {
     port: Port,
     messages: AtomicUsize,
+    /// The requests that ask for a leadership check.
+    checks: AtomicUsize,
 }
 
 impl Metered {
@@ -48,6 +50,7 @@ impl Metered {
 impl Sets for Metered {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let is_background = matches!(request.operation, Operation::Heartbeat | Operation::Resolve { .. });
+        self.checks.fetch_add(request.operation.asks_for_proof().into(), Ordering::Relaxed);
         self.delayed(!is_background, self.port.call(set, request)).await
     }
 
@@ -78,6 +81,11 @@ struct Grid {
 
 impl Grid {
     async fn start(sets: SetId, batches: bool) -> Grid {
+        Grid::start_at(Some(1), sets, batches).await
+    }
+
+    /// Without `local_seat`, the gateway's instance has no element.
+    async fn start_at(local_seat: Option<usize>, sets: SetId, batches: bool) -> Grid {
         let (rng, time) = (Arc::new(Rng::new(1)), SimTime::now());
         let all: Vec<_> = (1..=sets).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), false)).collect();
         let network = Network::new(rng, Weather { clocks: true, ..Weather::default() }, &all);
@@ -89,8 +97,8 @@ impl Grid {
             set.change_leader(0, 0);
             tokio::spawn(drive(Arc::clone(set), Arc::new(AtomicBool::new(true))));
         }
-        let port = Port { local_seat: Some(1), ..Port::new(&network) };
-        let network = Arc::new(Metered { port, messages: AtomicUsize::new(0) });
+        let port = Port { local_seat, ..Port::new(&network) };
+        let network = Arc::new(Metered { port, messages: AtomicUsize::new(0), checks: AtomicUsize::new(0) });
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&time, 0))));
         let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, network.clone(), clock, Config::default());
         sleep(ROUND_TRIP).await;
@@ -219,6 +227,23 @@ fn the_messages_of_an_index_read_grow_with_instances_and_not_with_sets() {
     assert_eq!(cost(3, true), (3, 1 + 2 + 3));
     assert_eq!(cost(48, true), (3, 1 + 3 + 3));
     assert_eq!(cost(12, false), (3, 1 + 11 + 12), "below feature level 3");
+}
+
+#[test]
+fn a_gateway_without_an_element_has_leadership_checked_once_for_each_view() {
+    super::runtime().block_on(async {
+        let grid = Grid::start_at(None, 3, true).await;
+        let two_index_reads = grid.cost(async |txn| {
+            for _ in 0..2 {
+                let mut view = txn.view();
+                scan_index(txn, Some(&mut view), &[1]).await?;
+                txn.get_in(&mut view, 1, &[key()]).await?;
+                view.validate().await?;
+            }
+            Ok(())
+        });
+        assert_eq!((two_index_reads.await, grid.network.checks.load(Ordering::Relaxed)), ((4, 4), 2));
+    });
 }
 
 #[test]

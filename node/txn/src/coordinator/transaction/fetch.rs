@@ -186,8 +186,10 @@ impl Fetch<'_> {
     }
 
     async fn read_at_leader(&mut self, reads: &[ReadOp], writing: bool) -> Result<ReadAnswer, TxnError> {
+        // As in `ask_index`, the check that came with the index covers all reads at this snapshot.
+        let is_checked = self.state.snapshot.is_some() && self.state.index.is_some();
         // A deposed leader may lack this transaction's staged writes, and the commit does not validate own writes.
-        let proof = self.proof(writing) || self.part.has_staged(reads);
+        let proof = (self.proof(writing) && !is_checked) || self.part.has_staged(reads);
         let read = Operation::Read { at: self.state.snapshot, proof, patience: self.patience, reads: reads.to_vec() };
         match self.ask_leader(read).await? {
             Reply::Read { snapshot, index, results } => {

@@ -109,6 +109,20 @@ impl Transaction {
         Some(self.parts.iter().find(|part| part.link.set == set)?.system_index?.1)
     }
 
+    /// [`Transaction::system_index`], if that response shows all changes up to the transaction's snapshot.
+    pub fn system_index_at_snapshot(&self, set: SetId) -> Option<LogIndex> {
+        let (up_to, index) = self.parts.iter().find(|part| part.link.set == set)?.system_index?;
+        (self.snapshot? <= up_to && !self.options.shared_locks).then_some(index)
+    }
+
+    /// Has the commit validate system rows without reading them. The caller must know their values as of
+    /// [`Transaction::system_index_at_snapshot`] or later. A change since the snapshot is a conflict as usual.
+    pub fn rely_on_system_rows(&mut self, set: SetId, keys: Vec<Bytes>) {
+        let at = self.part(set);
+        keys.into_iter().for_each(|key| self.record_key(at, key, false));
+        self.validated = false;
+    }
+
     /// A view for system rows only, which checks no leadership until it is validated. With `locked_in`, it reads that
     /// set as of the last lock response from there, which takes no message if this instance has an element of the set.
     pub fn system_view(&mut self, locked_in: Option<SetId>) -> View {

@@ -1,0 +1,49 @@
+//! In a large grid, a gateway has no element of most replica sets. Its statements must not pay more than they have to.
+
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_need_no_catalog_read_and_copies_are_read_nearby() {
+    let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
+    let grid = Grid::start_with(options).await;
+    let (mut admin, gateway) = (grid.session(grid.leader(1).await), grid.leader(2).await);
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, n int) DISTRIBUTE BY HOME (0); INSERT INTO t VALUES (1, 0);
+        CREATE TABLE copied (id int PRIMARY KEY) DUPLICATE; INSERT INTO copied VALUES (1)";
+    admin.batch(schema).await.unwrap();
+
+    // The first attempt reads the catalog's version, and so does any after background work on system rows.
+    let update = "UPDATE t SET n = n + 1 WHERE id = 1";
+    for level in ["serializable", "read committed"] {
+        for (sql, statement, expected) in [(update, "UPDATE t%", 2), (&format!("BEGIN; {update}; COMMIT"), "COMMIT", 1)]
+        {
+            eventually("only the lock and the commit are requested", SETTLE, async || {
+                let mut session = grid.session(gateway);
+                session.batch(&format!("SET default_transaction_isolation = '{level}'")).await?;
+                session.batch("SELECT pg_stat_statements_reset()").await?;
+                session.batch(sql).await?;
+                let counted = format!("SELECT requests FROM pg_stat_statements WHERE query LIKE '{statement}'");
+                let requests = session.number(&counted).await?;
+                anyhow::ensure!(requests == expected, "{level}, {sql}: {requests} requests");
+                Ok(())
+            })
+            .await;
+        }
+    }
+    let mut session = grid.session(gateway);
+    session.batch("SET default_transaction_isolation = 'read committed'").await.unwrap();
+    admin.batch("UPDATE t SET n = 0; CREATE INDEX ON t (n); ALTER TABLE t ADD CHECK (n <= 1)").await.unwrap();
+    session.batch(update).await.unwrap();
+    assert_eq!(session.refused(update).await, "23514");
+
+    session.batch("BEGIN; UPDATE t SET n = 0 WHERE id = 1").await.unwrap();
+    for (from, set) in [("copied", 2), ("copied JOIN t USING (id)", 1)] {
+        let plan = session.value(&format!("EXPLAIN (ANALYZE, FORMAT JSON) SELECT * FROM {from}")).await.unwrap();
+        let plan: serde_json::Value = serde_json::from_str(&plan).unwrap();
+        assert_eq!(plan[0]["Replica Sets"], serde_json::json!([set]), "{from}");
+    }
+    session.batch("INSERT INTO copied VALUES (2)").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM copied").await.unwrap(), 2);
+    session.batch("COMMIT").await.unwrap();
+    grid.finish().await;
+}
