@@ -74,6 +74,24 @@ impl SessionTransaction {
         (!self.known.map.closed.contains(&slot)).then(|| self.known.map.owner(slot))
     }
 
+    /// See [`quorate_sql::storage::Transaction::new_row_id`].
+    pub(super) fn row_id(&self) -> [u8; 16] {
+        let number = self.database.next_row_number();
+        let sets = &self.known.sets;
+        // A transaction that has written keeps such rows where it writes anyway; the others spread them.
+        let at = self.wrote_to.last().and_then(|set| sets.iter().position(|(known, _)| known == set));
+        let (_, slots) = &sets[at.unwrap_or(number as usize % sets.len())];
+        let in_turn = slots.iter().cycle().skip(number as usize % slots.len().max(1)).take(slots.len());
+        let slot = in_turn.copied().find(|slot| !self.known.map.closed.contains(slot)).unwrap_or(0);
+        let mut id = [0; 16];
+        id[..2].copy_from_slice(&slot.to_be_bytes());
+        id[2..6].copy_from_slice(&self.database.gateway.0.to_be_bytes());
+        // The gateways of the grid that a backup came from had the same numbers.
+        id[6..8].copy_from_slice(&self.database.lineage.to_be_bytes());
+        id[8..].copy_from_slice(&number.to_be_bytes());
+        id
+    }
+
     /// The sets that are read, ascending.
     pub(super) fn complete(&self) -> Vec<SetId> {
         self.known.sets_from(0).collect()
