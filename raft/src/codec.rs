@@ -412,6 +412,21 @@ mod tests {
     }
 
     #[test]
+    fn a_vote_request_names_the_leader_that_has_handed_over_and_older_binaries_still_read_it() {
+        let (former, own) = (RaftVote::new_committed(5, 1), RaftVote::new_committed(6, 2));
+        let plain = VoteRequest::<Types>::new(RaftVote::new(7, 3), Some(log_id(5, 9)));
+        let mut transfer = plain.clone();
+        transfer.leadership_transfer_from = Some(former);
+        let decode = |bytes: &[u8]| VoteAsk::decode(bytes, Some((&own).into())).expect("what was encoded decodes");
+        assert_eq!(decode(&VoteAsk::encode(&plain)), plain);
+        // With the receiver's own vote in its place, a delayed transfer would depose the later leader.
+        assert_eq!(decode(&VoteAsk::encode(&transfer)), transfer);
+
+        let older: VoteAsk = from_bytes(&VoteAsk::encode(&transfer), "vote request").expect("the rest is ignored");
+        assert_eq!(decode(&to_bytes(&older)).leadership_transfer_from, Some(own));
+    }
+
+    #[test]
     fn a_shared_entry_equals_its_original_and_lies_in_its_form() {
         for sample in samples() {
             let mut out = BytesMut::new();

@@ -400,3 +400,22 @@ async fn a_leader_takes_proposals_although_every_fsync_outlasts_its_lease() {
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     grid.stop().await;
 }
+
+/// openraft sends a follower no further heartbeat while one is open, and the connection itself stays alive.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn heartbeats_go_on_after_one_has_got_no_answer() {
+    let grid = Grid::with_sets(1).await;
+    grid.agreed(SET).await;
+    let (leader, term) = grid.leader(SET).await;
+    let link = &grid.links[&(leader, leader % 3 + 1)];
+    let heartbeats = async || {
+        let before = link.requests(APPEND);
+        // A busy machine may cause an election, after which this link carries none.
+        let is_deposed = || grid.group(leader, SET).term() != Some(term);
+        until("heartbeats are sent", || link.requests(APPEND) >= before + 4 || is_deposed()).await;
+    };
+    heartbeats().await;
+    link.lose_next_answer(APPEND);
+    heartbeats().await;
+    grid.stop().await;
+}

@@ -29,6 +29,8 @@ struct Shared {
     open: AtomicU64,
     /// Cut the connection at this request of this service, counted down.
     cut_at: Mutex<Option<(u8, u64)>>,
+    /// The next request of this service gets no answer.
+    unanswered: Mutex<Option<u8>>,
 }
 
 /// One proxy; its address stays when the target moves.
@@ -56,6 +58,7 @@ impl Proxy {
             connections: AtomicU64::new(0),
             open: AtomicU64::new(0),
             cut_at: Mutex::new(None),
+            unanswered: Mutex::new(None),
         });
         let accepting = tokio::spawn(accept(listener, shared.clone()));
         Self { address, shared, accepting }
@@ -78,6 +81,11 @@ impl Proxy {
     /// Whether the cut that was asked for has happened.
     pub fn has_cut(&self) -> bool {
         self.shared.cut_at.lock().is_none()
+    }
+
+    /// Changes the call number of the next request of `service`, so that its answer reaches nobody.
+    pub fn lose_next_answer(&self, service: u8) {
+        *self.shared.unanswered.lock() = Some(service);
     }
 
     pub fn requests(&self, service: u8) -> u64 {
@@ -131,7 +139,7 @@ async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, shared: &Share
             Ok(now) if *now == Mode::Open => {}
             _ => return,
         }
-        if counts && !frames.take(&buffer[..length], |service| shared.count(service)) {
+        if counts && !frames.take(&mut buffer[..length], shared) {
             return;
         }
         if to.write_all(&buffer[..length]).await.is_err() {
@@ -165,30 +173,34 @@ struct Frames {
     head: Vec<u8>,
     /// Bytes of the current frame still to come.
     rest: usize,
+    /// The next byte, which begins the call number, is to be changed.
+    is_misnumbered: bool,
 }
 
 const HELLO: usize = 35;
 
 impl Frames {
-    fn take(&mut self, mut bytes: &[u8], mut request: impl FnMut(u8) -> bool) -> bool {
+    fn take(&mut self, mut bytes: &mut [u8], shared: &Shared) -> bool {
         let hello = HELLO.saturating_sub(self.seen).min(bytes.len());
         self.seen += hello;
-        bytes = &bytes[hello..];
+        bytes = &mut bytes[hello..];
         while !bytes.is_empty() {
             if self.rest > 0 {
+                bytes[0] ^= u8::from(std::mem::take(&mut self.is_misnumbered));
                 let skip = self.rest.min(bytes.len());
                 self.rest -= skip;
-                bytes = &bytes[skip..];
+                bytes = &mut bytes[skip..];
                 continue;
             }
             self.head.push(bytes[0]);
-            bytes = &bytes[1..];
+            bytes = &mut bytes[1..];
             if self.head.len() == 6 {
                 let length = u32::from_be_bytes([self.head[0], self.head[1], self.head[2], self.head[3]]);
                 let (kind, service) = (self.head[4], self.head[5]);
                 self.head.clear();
                 self.rest = length as usize - 2;
-                if kind == 0 && !request(service) {
+                self.is_misnumbered = kind == 0 && shared.unanswered.lock().take_if(|of| *of == service).is_some();
+                if kind == 0 && !shared.count(service) {
                     return false;
                 }
             }
