@@ -1,4 +1,5 @@
-// Preloaded into an instance: its disk hangs while there is a file `hangs` in its working directory, and is full while there is one called `full`.
+// Preloaded into an instance: its disk hangs, takes a second for each sync, or is full, while its working directory has
+// a file called `hangs`, `slow` or `full`.
 
 #include <errno.h>
 #include <sys/syscall.h>
@@ -6,6 +7,7 @@
 
 static void hang(void) {
     while (access("hangs", F_OK) == 0) usleep(10 * 1000);
+    if (access("slow", F_OK) == 0) sleep(1);
 }
 
 int fsync(int fd) {

@@ -168,7 +168,7 @@ async fn a_start_by_mistake_costs_nothing() {
     is_cured(grid).await;
 }
 
-/// Starts instance 3 on a disk that hangs, or is full, while the folder has a file `hangs` or `full`.
+/// Starts instance 3 on a disk that hangs, is slow or is full, while the folder has a file `hangs`, `slow` or `full`.
 pub(super) async fn with_ailing_disk(grid: &mut Grid) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let library = folder.path().join("disk.so");

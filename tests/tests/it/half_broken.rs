@@ -9,7 +9,9 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::proxy::Link;
 use quorate_tests::wait::{Stalls, eventually};
 
+use crate::cures::with_ailing_disk;
 use crate::probes::get;
+use crate::witnesses::verdict;
 
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -29,8 +31,12 @@ async fn with_victim() -> (Grid, String) {
     (grid, address)
 }
 
-/// Inserts rows of 2 kB into all sets through instances 2 and 3, without retries.
 async fn is_served(grid: &Grid, first_id: usize) {
+    is_served_by(grid, [2, 3], first_id).await;
+}
+
+/// Inserts rows of 2 kB into all sets through two instances, without retries.
+async fn is_served_by(grid: &Grid, gateways: [usize; 2], first_id: usize) {
     let (stalls, began) = (Stalls::watch(), Instant::now());
     let client = async |gateway: usize| {
         let (mut session, mut last) = (grid.session(gateway), began);
@@ -40,7 +46,7 @@ async fn is_served(grid: &Grid, first_id: usize) {
             assert!(pause < PAUSE_MAX + stalls.total(), "instance{gateway} stood still for {pause:?}");
         }
     };
-    join_all([2, 3].map(client)).await;
+    join_all(gateways.map(client)).await;
     assert!(began.elapsed() < 3 * PAUSE_MAX + stalls.total(), "it took {:?}", began.elapsed());
 }
 
@@ -118,6 +124,32 @@ async fn a_host_that_is_cut_off_sends_clients_and_operators_to_the_others() {
     assert!(alone.starts_with("STALE") && alone.contains("It may itself be cut off"), "{alone}");
     grid.network().heal();
     readiness_becomes(&address, 200).await;
+    grid.finish().await;
+}
+
+/// The sound hosts are a majority of every replica set, so no commit has to wait for that disk, also where it leads.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
+async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {
+    let mut grid = Grid::start().await;
+    grid.kill(3);
+    let folder = with_ailing_disk(&mut grid).await;
+    grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
+    for (fault, first_id) in [("slow", 0), ("hangs", 1000)] {
+        grid.leaders_spread().await;
+        std::fs::write(folder.path().join(fault), "").unwrap();
+        is_served_by(&grid, [1, 2], first_id).await;
+        if fault == "hangs" {
+            verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
+        } else {
+            // Long enough for several syncs, each of which outlasts the election timeout.
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+        is_served_by(&grid, [1, 2], first_id + 500).await;
+        std::fs::remove_file(folder.path().join(fault)).unwrap();
+        grid.settled().await;
+    }
+    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 240);
     grid.finish().await;
 }
 
