@@ -32,17 +32,36 @@ pub(super) fn split_points(element: &dyn LocalReads, range: &Range<Bytes>, posit
         .map_or_else(Vec::new, |(first, last)| interpolate(&first, position, &last, *PARTS_MAX))
 }
 
-/// Treats the 16 bytes after the common prefix as a number.
+/// In a key, an integer that is not negative is this tag plus its length, and then its significant bytes.
+const INTEGER_TAG: u8 = 0x80;
+
+/// The integer at the start of `rest`, if that looks like one.
+fn leading_integer(rest: &[u8]) -> Option<u128> {
+    let length = rest.first()?.checked_sub(INTEGER_TAG).filter(|length| *length <= 8)?;
+    Some(rest.get(1..=usize::from(length))?.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
+}
+
+fn integer_bytes(number: u128) -> Vec<u8> {
+    let skipped = number.leading_zeros() / 8;
+    [&[INTEGER_TAG + 16 - skipped as u8], &number.to_be_bytes()[skipped as usize..]].concat()
+}
+
+/// Treats what follows the common prefix as a number: as an integer if the keys differ in an integer's length, which
+/// is no digit, and otherwise as the next 16 bytes.
 fn interpolate(first: &[u8], position: &[u8], last: &[u8], parts_max: u128) -> Vec<Bytes> {
     if !(first < position && position < last) {
         return Vec::new();
     }
     let prefix = &first[..first.iter().zip(last).take_while(|(one, other)| one == other).count()];
-    let number =
-        |key: &[u8]| u128::from_be_bytes(std::array::from_fn(|at| key.get(prefix.len() + at).copied().unwrap_or(0)));
-    let (done, left) = (number(position) - number(first), number(last) - number(position));
+    let rests = [first, position, last].map(|key| &key[prefix.len()..]);
+    let digits = |rest: &[u8]| u128::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)));
+    let ([first, position, last], bytes): ([u128; 3], fn(u128) -> Vec<u8>) = match rests.map(leading_integer) {
+        [Some(first), Some(position), Some(last)] => ([first, position, last], integer_bytes),
+        _ => (rests.map(digits), |number| number.to_be_bytes().to_vec()),
+    };
+    let (done, left) = (position.saturating_sub(first), last.saturating_sub(position));
     let parts = (left / done.max(1) / PART_PAGES_MIN).min(parts_max);
-    (1..parts).map(|part| [prefix, &(number(position) + left / parts * part).to_be_bytes()].concat().into()).collect()
+    (1..parts).map(|part| [prefix, &bytes(position + left / parts * part)].concat().into()).collect()
 }
 
 #[cfg(test)]
@@ -61,5 +80,16 @@ mod tests {
         for (position, last) in [(4000, 20_000), (4000, 4000), (4000, 3000), (0, 9000)] {
             assert_eq!(points(position, last), [0; 0]);
         }
+    }
+
+    #[test]
+    fn integer_keys_of_different_lengths_are_divided_by_value() {
+        let key = |number: i64| {
+            let mut key = b"table".to_vec();
+            quorate_sql::key::encode_value(&quorate_sql::value::Value::Int64(number), &mut key).unwrap();
+            key
+        };
+        assert_eq!(interpolate(&key(1), &key(4000), &key(604_000), 3), [key(204_000), key(404_000)]);
+        assert_eq!(interpolate(&key(0), &key(100), &key(90_100), 3), [key(30_100), key(60_100)]);
     }
 }
