@@ -383,16 +383,16 @@ fn every_rule_of_moves_and_losses_left_out_is_noticed() {
     type Canary = (&'static str, u64, &'static [Feature], &'static [Deed], fn(&mut Broken));
     let canaries: [Canary; 12] = [
         ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
-        ("16: scans pass over strays", 10, &[], &[Resize], |b| b.strays = true),
+        ("16: scans pass over strays", 1, &[], &[Resize], |b| b.strays = true),
         ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.announce = true),
-        ("16: what is copied is read again", 4, &[], &[Resize], |b| b.mover.copy = true),
-        ("16: strays go before slots come", 9, &[], &[Resize, Evict], |b| b.mover.purge = true),
-        ("16: a mover reads the map too", 57, &[Slow], &[Resize], |b| b.mover.fence = true),
+        ("16: what is copied is read again", 20, &[], &[Resize], |b| b.mover.copy = true),
+        ("16: strays go before slots come", 4, &[], &[Resize, Evict], |b| b.mover.purge = true),
+        ("16: a mover reads the map too", 91, &[Slow], &[Resize], |b| b.mover.fence = true),
         ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |b| b.mover.linger = true),
-        ("17: a cut goes through sets that are being filled", 348, &[Cuts, Slow], &[Resize], |b| b.narrow_cuts = true),
-        ("18: an orphan is sealed", 428, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
+        ("17: a cut goes through sets that are being filled", 337, &[Cuts, Slow], &[Resize], |b| b.narrow_cuts = true),
+        ("18: an orphan is sealed", 342, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
         ("18: all who are left are heard", 366, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
-        ("19: commits are kept for copies that lag", 26, &[], &[Revive], |b| b.element.keep = true),
+        ("19: commits are kept for copies that lag", 35, &[], &[Revive], |b| b.element.keep = true),
         ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |b| b.element.stamps = true),
     ];
     let mut missed = Vec::new();
