@@ -55,7 +55,7 @@ fn interpolate(first: &[u8], position: &[u8], last: &[u8], parts_max: u128) -> V
     let prefix = &first[..first.iter().zip(last).take_while(|(one, other)| one == other).count()];
     let rests = [first, position, last].map(|key| &key[prefix.len()..]);
     let digits = |rest: &[u8]| u128::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)));
-    let ([first, position, last], bytes): ([u128; 3], fn(u128) -> Vec<u8>) = match rests.map(leading_integer) {
+    let ([first, position, last], bytes): (_, fn(u128) -> Vec<u8>) = match rests.map(leading_integer) {
         [Some(first), Some(position), Some(last)] => ([first, position, last], integer_bytes),
         _ => (rests.map(digits), |number| number.to_be_bytes().to_vec()),
     };
