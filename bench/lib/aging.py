@@ -79,7 +79,8 @@ def soak(grid: LocalGrid, connection: Connection, arguments: argparse.Namespace)
         rows.append(period(grid, connection, arguments.minutes * 60 / PERIODS, arguments.rate))
         print(*(f"{value:.2f}" for value in rows[-1]), flush=True)
     growth = [last / second for second, last in zip(rows[1], rows[-1], strict=True)]
-    lines = [[name, *(f"{value:.2f}" for value in row)] for name, row in [*enumerate(rows, 1), ("6 / 2", growth)]]
+    named = [*enumerate(rows, 1), ("6 / 2", growth)]
+    lines = [[str(name), *(f"{value:.2f}" for value in row)] for name, row in named]
     print(report.markdown(["Period", "CPU ms per transaction", "MiB of an instance", "Files"], lines))
     print(f"Worst growth: {max(growth):.2f} (at most {GROWTH_MAX}: {peers.verdict(max(growth) <= GROWTH_MAX)})")
     return max(growth) <= GROWTH_MAX

@@ -58,11 +58,10 @@ class LocalGrid(Server):
         self.roots = [instance.pid for instance in self.instances]
 
     def restart(self) -> None:
-        """Kills all instances, and returns when the database is healthy again."""
+        """Kills all instances, starts them again, and gives them time to recover."""
         self.stop()
         self._launch()
-        time.sleep(5)
-        self.admin("dbOpen bench -wait")
+        time.sleep(10)
 
     def start(self, replica_sets: int, placement: str | None = None) -> None:
         self._launch()
