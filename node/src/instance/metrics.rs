@@ -75,7 +75,7 @@ pub(super) fn processor_seconds() -> Option<f64> {
 }
 
 impl Observed {
-    /// What runs and its desired state, or why the instance takes no clients whatever its elements do.
+    /// The running services and the desired state, or the reason why the whole instance refuses clients.
     fn in_service(&self) -> Result<(Arc<Running>, Arc<DesiredState>), &'static str> {
         let running = self.running.borrow().clone().ok_or("it is starting or stopping, or belongs to no grid yet")?;
         let orders = running.seat.orders().ok_or("it has not heard from management yet")?;

@@ -9,7 +9,7 @@ use crate::model::options::RequestId;
 /// The request of the first attempt to create the database. Each later attempt takes the next number.
 const FIRST_REQUEST: RequestId = 0xB007_5742_0000_0000;
 
-/// What the configuration asks for.
+/// The bootstrap steps that the configuration asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
     /// A superuser with a password.

@@ -40,7 +40,7 @@ pub struct Hold {
     pub epochs: Vec<Timestamp>,
     /// It ends by itself when the garbage threshold has passed this.
     pub until: Timestamp,
-    /// What changes after them is asked for all the time. Older programs track changed keys only for such a hold.
+    /// Changes since these epochs are read continuously. Older programs track changed keys only for such a hold.
     pub followed: bool,
 }
 

@@ -35,7 +35,7 @@ pub(super) fn extent() -> Extent {
     Extent { start: Bytes::from_static(&STAMPED_PREFIX), end: RECORDS_END, slot_of: Some(slot_of) }
 }
 
-/// What the consumer has received.
+/// The change records that the consumer has received.
 #[derive(Default)]
 pub(super) struct Feed {
     last_key: Option<Bytes>,
