@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use quorate_platform::Socket;
 use quorate_proto::admin::{AdminClient, Stale};
 use quorate_proto::{ANSWER_BYTES_MAX, DEFAULT_PEER_PORT, DEFAULT_SQL_PORT, NEEDS_CERTIFICATE, Refused};
 use quorate_tls::Stream;
@@ -15,7 +16,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
@@ -310,7 +310,7 @@ fn unknown(address: &str, why: &str) -> Refused {
 async fn greet(address: &str, pass: Option<&Pass>) -> std::io::Result<Stream> {
     let mut stream = match pass {
         Some(pass) => pass.clone().dial(address.to_owned()).await?,
-        None => TcpStream::connect(address).await?.into(),
+        None => Socket::connect(address).await?.into(),
     };
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await?;
     stream.read_u8().await.map(|_| stream)
@@ -370,9 +370,11 @@ async fn connect(address: &str, pass: Option<&Pass>) -> Result<Channel, Apart> {
     // The answer to a password is put off after wrong ones.
     let limit = CONNECT_TIMEOUT * if matches!(pass, Some(Pass::Password(..))) { 4 } else { 1 };
     let connecting = async {
-        let Some(pass) = pass.cloned() else { return Ok(endpoint.connect().await) };
-        knock(address, &pass).await?;
         let address = address.to_owned();
+        let Some(pass) = pass.cloned() else {
+            return Ok(quorate_proto::connect_by(endpoint, move || Socket::connect(address.clone())).await);
+        };
+        knock(&address, &pass).await?;
         Ok(quorate_proto::connect_by(endpoint, move || pass.clone().dial(address.clone())).await)
     };
     match tokio::time::timeout(limit, connecting).await {
@@ -414,7 +416,7 @@ async fn for_sql(address: &str) -> Option<ForSql> {
 
 /// Whether [`NOBODY`] is refused for want of a user.
 async fn misses_user(address: &str) -> std::io::Result<bool> {
-    let mut stream = TcpStream::connect(address).await?;
+    let mut stream = Socket::connect(address).await?;
     stream.write_all(&NOBODY).await?;
     if stream.read_u8().await? != b'E' {
         return Ok(false);

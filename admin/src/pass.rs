@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_platform::Socket;
 use quorate_tls::{Credentials, Protocol, Stream, Trust};
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Config, NoTls};
 
@@ -54,7 +54,7 @@ impl Pass {
     }
 
     /// The handshake with an instance.
-    pub(crate) async fn encrypt(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
+    pub(crate) async fn encrypt(&self, socket: Socket, protocol: Protocol) -> io::Result<Stream> {
         match self {
             Pass::Certificate(credentials) => credentials.connect(socket, protocol).await,
             Pass::Password(trust, _) => trust.connect(socket, protocol).await,
@@ -63,8 +63,7 @@ impl Pass {
 
     /// A connection to `HOST:PORT` on which gRPC is next.
     pub(crate) async fn dial(self, address: String) -> io::Result<Stream> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
+        let socket = Socket::connect(address).await?;
         let Pass::Password(_, user) = &self else { return self.encrypt(socket, Protocol::Admin).await };
         let mut stream = self.encrypt(socket, Protocol::AdminByPassword).await?;
         let proved = session_of(user).connect_raw(&mut stream, NoTls).await.map(drop);

@@ -517,7 +517,7 @@ impl Group {
         let _alone = purging.lock().await;
         let flushing = machine.clone();
         let token = self.inner.tasks.token();
-        let state = tokio::task::spawn_blocking(move || {
+        let state = quorate_platform::spawn_blocking(move || {
             let _token = token;
             machine::flush(flushing.as_ref())
         });

@@ -170,7 +170,7 @@ impl RaftSnapshotBuilder<Types> for Adapter {
             Some(durable) => durable,
             None => {
                 let machine = self.machine.clone();
-                tokio::task::spawn_blocking(move || flush(machine.as_ref())).await??
+                quorate_platform::spawn_blocking(move || flush(machine.as_ref())).await??
             }
         };
         Ok(local(durable))
@@ -227,7 +227,7 @@ impl RaftStateMachine<Types> for Adapter {
             true => machine.apply(&[], position).and_then(|_| machine.flush()).map(drop),
             false => machine.install(&directory),
         };
-        tokio::task::spawn_blocking(install).await?.map_err(failed)?;
+        quorate_platform::spawn_blocking(install).await?.map_err(failed)?;
         let (applied, membership) = decode(self.machine.raft_state().map_err(failed)?)?;
         if applied < meta.last_log_id {
             return Err(io::Error::other("the copy is older than its leader said"));

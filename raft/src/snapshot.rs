@@ -133,7 +133,7 @@ impl Outgoing {
             copies.extract_if(|_, (copy, used)| Arc::strong_count(copy) == 1 && used.elapsed() >= KEEP).collect();
         if !expired.is_empty() {
             // Their files may be the last links to gigabytes.
-            tokio::task::spawn_blocking(move || drop(expired));
+            quorate_platform::spawn_blocking(move || drop(expired));
         }
         let least = copies.values().map(|(copy, _)| copy).min_by(|a, b| a.last.cmp(&b.last))?;
         Some((least.last, least.membership.clone()))
@@ -249,7 +249,7 @@ pub(crate) async fn send(
             // First the old one, whose files keep disk space.
             network.outgoing.forget(target);
             let network = network.clone();
-            let copy = tokio::task::spawn_blocking(move || {
+            let copy = quorate_platform::spawn_blocking(move || {
                 let _token = token;
                 Copy::make(&network, target, with_files)
             });
@@ -319,7 +319,7 @@ impl Receiver<'_> {
             let mut offset = have;
             while offset < file.bytes {
                 let path = copy.directory.join(&file.name);
-                let data = tokio::task::spawn_blocking(move || read_chunk(&path, offset)).await??;
+                let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
                 if data.is_empty() {
                     return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
                 }
@@ -407,7 +407,7 @@ impl Incoming {
     {
         let shared = self.shared.clone();
         // Disks are slow, and this is the network's task.
-        let step = tokio::task::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
+        let step = quorate_platform::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
         let step = step.map_err(|e| format!("{}: {e}", self.shared.directory.display()))?;
         let answer = match step {
             Step::Answer(Answer::Ready) if witness => Answer::Witness,
@@ -417,7 +417,7 @@ impl Incoming {
                 // A sender that is no leader any more has had nothing installed; another one may be sending.
                 let installed = answer.as_ref().is_ok_and(|answer| *answer == vote);
                 let shared = self.shared.clone();
-                let cleared = tokio::task::spawn_blocking(move || {
+                let cleared = quorate_platform::spawn_blocking(move || {
                     // The machine may have consumed it, or not wanted it.
                     drop(std::fs::remove_dir_all(directory));
                     if installed {

@@ -10,18 +10,19 @@ use std::process::Command;
 const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-budget", &[], "memory and time are counted without knowing what they are for"),
     ("quorate-levels", &[], "one table says which feature level each feature needs"),
+    ("quorate-platform", &[], "sockets and threads know nothing of their users"),
     ("quorate-proto", &[], "the contract with operators' tools stands alone"),
     ("quorate-password", &[], "servers and clients must prepare and hash a password alike"),
     ("quorate-replication", &[], "publishers and consumers must read and write the same messages"),
-    ("quorate-tls", &[], "certificates and handshakes know nothing of what is said behind them"),
+    ("quorate-tls", &["quorate-platform"], "certificates and handshakes know nothing of what is said behind them"),
     (
         "quorate-raft",
-        &["quorate-levels", "quorate-files", "quorate-tls"],
+        &["quorate-platform", "quorate-levels", "quorate-files", "quorate-tls"],
         "replication carries bytes: it knows no SQL, no rows and no transactions",
     ),
     (
         "quorate-txn",
-        &["quorate-levels", "quorate-budget"],
+        &["quorate-platform", "quorate-levels", "quorate-budget"],
         "transactions know keys and values as bytes: no consensus library, no network, no SQL",
     ),
     (
@@ -61,26 +62,33 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-gateway",
-        &["quorate-budget", "quorate-password", "quorate-replication", "quorate-sql", "quorate-tls"],
+        &[
+            "quorate-platform",
+            "quorate-budget",
+            "quorate-password",
+            "quorate-replication",
+            "quorate-sql",
+            "quorate-tls",
+        ],
         "the gateway decodes, calls a session, and encodes; it decides nothing",
     ),
     (
         "quorate-management",
-        &["quorate-levels", "quorate-proto"],
+        &["quorate-platform", "quorate-levels", "quorate-proto"],
         "the management state is a pure function of its commands",
     ),
     (
         "quorate-backup",
-        &[],
+        &["quorate-platform"],
         "a backup holds keys and values as bytes, and reaches databases through traits that it owns",
     ),
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
     ("quorate-migrate", &["quorate-replication", "quorate-shell"], "a migration is a client of both databases"),
-    ("quorate-torture", &["quorate-proto"], "the rig shares no logic with what it judges"),
+    ("quorate-torture", &["quorate-platform", "quorate-proto"], "the rig shares no logic with what it judges"),
     ("quorate-export", &[], "it is a SQL client like any other"),
     (
         "quorate-admin",
-        &["quorate-password", "quorate-proto", "quorate-tls", "quorate-export"],
+        &["quorate-platform", "quorate-password", "quorate-proto", "quorate-tls", "quorate-export"],
         "the operators' tool builds without the server",
     ),
     ("quorate-files", &[], "file helpers know nothing of the files' contents"),
@@ -88,6 +96,8 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-data",
         &[
+            "quorate-platform",
+            "quorate-budget",
             "quorate-levels",
             "quorate-files",
             "quorate-proto",
@@ -108,6 +118,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     (
         "quorate-node",
         &[
+            "quorate-platform",
             "quorate-password",
             "quorate-levels",
             "quorate-files",

@@ -40,7 +40,7 @@ async fn server() -> Server {
         Arc::default(),
     ));
     let shutdown = CancellationToken::new();
-    tokio::spawn(gateway.clone().serve(listener, shutdown.clone()));
+    tokio::spawn(gateway.clone().serve(listener.into(), shutdown.clone()));
     Server { gateway, address, shutdown }
 }
 

@@ -111,7 +111,7 @@ impl Session {
         if !postgres::ask_for_tls(&mut socket).await? {
             return Err(std::io::Error::other("this instance has no TLS"));
         }
-        pass.encrypt(socket, Protocol::Sql).await
+        pass.encrypt(socket.into(), Protocol::Sql).await
     }
 
     /// A session, which lasts as long as what comes with it.

@@ -42,7 +42,7 @@ pub struct Repository {
 
 /// Work for a processor or a disk, beside the threads that serve.
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await?
+    quorate_platform::spawn_blocking(work).await?
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {

@@ -11,12 +11,12 @@ use std::time::Duration;
 use quorate_gateway::{Gateway, Operator};
 use quorate_management::model::keys::Credential;
 use quorate_management::service::{self, AccessLevel};
+use quorate_platform::Socket;
 use quorate_proto::NEEDS_CERTIFICATE;
 use quorate_raft::peers::{HELLO_BYTES, PREFACE, Peers, is_partial_hello};
 use quorate_supervisor::operator::{TLS_HANDSHAKE, refuse_operator};
 use quorate_tls::{Accepted, Credentials, Kind, Protocol, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 /// Who is let in, and how.
 pub struct Door {
@@ -54,7 +54,7 @@ fn operator(name: &str, kind: Kind, proof: Option<Credential>, from: SocketAddr)
 }
 
 impl Door {
-    pub(super) async fn admit(&self, stream: TcpStream, from: SocketAddr) -> io::Result<Option<Admitted>> {
+    pub(super) async fn admit(&self, stream: Socket, from: SocketAddr) -> io::Result<Option<Admitted>> {
         let Some((caller, stream)) = identify(stream, &self.sql_address).await? else { return Ok(None) };
         match (caller, &self.credentials) {
             (Caller::Tls, None) => Ok(None),
@@ -144,7 +144,7 @@ enum Caller {
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Finds out who calls. A client of SQL hears where to go, and there is nothing else to say to it, nor anything to others.
-async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Caller, TcpStream)>> {
+async fn identify(stream: Socket, sql_address: &str) -> io::Result<Option<(Caller, Socket)>> {
     let mut room = [0; HELLO_BYTES];
     Ok(match peek(&stream, &mut room).await? {
         first if first.starts_with(PREFACE) => Some((Caller::Peer, stream)),
@@ -163,7 +163,7 @@ async fn identify(stream: TcpStream, sql_address: &str) -> io::Result<Option<(Ca
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Looks at the first bytes without taking them, until whoever serves the connection would not have to wait for more.
-async fn peek<'a>(stream: &TcpStream, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
+async fn peek<'a>(stream: &Socket, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
     loop {
         let seen = stream.peek(room).await?;
         if seen == 0 {
@@ -183,7 +183,7 @@ const SSL_REQUEST: u32 = 80_877_103;
 const GSS_REQUEST: u32 = 80_877_104;
 
 /// Tells a client of SQL which port is meant for it, in its own protocol.
-async fn point_to_sql(mut stream: TcpStream, sql_address: &str) -> Result<(), io::Error> {
+async fn point_to_sql(mut stream: Socket, sql_address: &str) -> Result<(), io::Error> {
     loop {
         let length = stream.read_u32().await?;
         if !(8..=10_000).contains(&length) {
@@ -218,11 +218,12 @@ mod tests {
     /// What is made of a connection that has sent this; `None` while more is waited for.
     async fn taken_for(sent: &[u8]) -> Option<Option<Caller>> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let mut caller = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+        let mut caller =
+            tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
         caller.write_all(sent).await.expect("sent");
         let (called, _) = listener.accept().await.expect("accepted");
         called.readable().await.expect("it has come");
-        let identified = tokio::task::unconstrained(identify(called, "")).now_or_never()?;
+        let identified = tokio::task::unconstrained(identify(called.into(), "")).now_or_never()?;
         Some(identified.expect("it is open").map(|(caller, _)| caller))
     }
 

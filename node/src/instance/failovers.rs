@@ -70,7 +70,7 @@ impl Failovers {
             }
             if seen.is_empty() {
                 let own = self.clone();
-                if let Ok(Err(error)) = tokio::task::spawn_blocking(move || own.write()).await {
+                if let Ok(Err(error)) = quorate_platform::spawn_blocking(move || own.write()).await {
                     tracing::warn!(%error, path = %self.path.display(), "cannot write the log of failovers");
                 }
             }

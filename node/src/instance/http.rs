@@ -19,10 +19,10 @@ use axum::routing::get;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use quorate_platform::{Listener, Socket};
 use quorate_supervisor::operator::TLS_HANDSHAKE;
 use quorate_tls::Stream;
 use serde::Serialize;
-use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::console::access::Refusal;
@@ -36,7 +36,7 @@ const LIVE_TIMEOUT: Duration = Duration::from_secs(4);
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Serves until it is dropped.
-pub(super) async fn serve(listener: TcpListener, console: Arc<Console>) {
+pub(super) async fn serve(listener: Listener, console: Arc<Console>) {
     let warner = console.clone();
     let _warning = AbortOnDropHandle::new(tokio::spawn(async move { warner.log_login_warning().await }));
     let mut connections: VecDeque<AbortOnDropHandle<()>> = VecDeque::new();
@@ -66,7 +66,7 @@ struct Connection {
     is_encrypted: bool,
 }
 
-async fn exchange(socket: TcpStream, from: SocketAddr, console: Arc<Console>) -> io::Result<()> {
+async fn exchange(socket: Socket, from: SocketAddr, console: Arc<Console>) -> io::Result<()> {
     let mut first = [0];
     socket.peek(&mut first).await?;
     let credentials = console.observed.credentials.as_ref().filter(|_| first == [TLS_HANDSHAKE]);
@@ -149,7 +149,7 @@ async fn live(State(connection): State<Connection>) -> Response {
 
 async fn metrics(State(connection): State<Connection>) -> Response {
     // Sizes are asked of the file system.
-    match tokio::task::spawn_blocking(move || connection.console.observed.metrics()).await {
+    match quorate_platform::spawn_blocking(move || connection.console.observed.metrics()).await {
         Ok(metrics) => text(StatusCode::OK, metrics.trim_end()),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }

@@ -65,7 +65,7 @@ pub(crate) async fn answer(
             tracing::info!(drain, "an operator is stopping this instance");
             // Before the answer: whoever wants to stop the next instance has to see it.
             running.raft.retire();
-            tokio::task::block_in_place(|| running.stop.on_purpose("instanceStop"));
+            quorate_budget::aside(|| running.stop.on_purpose("instanceStop"));
             if *drain { &running.stop.drained } else { &running.stop.now }.cancel();
             InstanceResponse::Stopping
         }
@@ -79,7 +79,7 @@ pub(crate) async fn answer(
         }
         InstanceRequest::Failovers => InstanceResponse::Failovers(running.failovers.all(&running.raft)),
         InstanceRequest::Configuration => {
-            let keys = tokio::task::block_in_place(|| Config::keys(&running.origin));
+            let keys = quorate_budget::aside(|| Config::keys(&running.origin));
             InstanceResponse::Configuration(
                 keys.map(|keys| keys.to_string()).map_err(|error| format!("{:#}", anyhow::Error::from(error))),
             )
@@ -90,12 +90,12 @@ pub(crate) async fn answer(
         ),
         InstanceRequest::Holdings { database } => InstanceResponse::Holdings(elements.holdings(*database)),
         InstanceRequest::Remains { database, lost } => {
-            InstanceResponse::Remains(tokio::task::block_in_place(|| elements.remains(*database, lost))?)
+            InstanceResponse::Remains(quorate_budget::aside(|| elements.remains(*database, lost))?)
         }
         InstanceRequest::Elements { database } => {
             let (elements, database) = (elements.clone(), *database);
             // The sizes of files are asked of the file system.
-            let details = tokio::task::spawn_blocking(move || elements.details(database));
+            let details = quorate_platform::spawn_blocking(move || elements.details(database));
             InstanceResponse::Elements(details.await.map_err(|error| error.to_string())?)
         }
     })

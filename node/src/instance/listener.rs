@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_management::service::{Guarded, Port};
+use quorate_platform::Listener;
 use quorate_proto::admin::AdminServer;
 use quorate_supervisor::operator::{KEEPALIVE, Operator, refuse_operator};
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,7 +24,7 @@ const SPEAK_WITHIN: Duration = Duration::from_secs(10);
 
 /// Accepts until `stop`; returns once operators' requests have ended.
 pub async fn serve<P: Port>(
-    listener: std::net::TcpListener,
+    listener: Listener,
     consensus: tokio::runtime::Handle,
     port: Arc<P>,
     door: Door,
@@ -46,13 +46,13 @@ pub async fn serve<P: Port>(
 }
 
 async fn accept(
-    listener: std::net::TcpListener,
+    listener: Listener,
     door: Arc<Door>,
     operators: mpsc::Sender<Operator>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let most = door.most;
-    let listener = TcpListener::from_std(listener)?;
+    let listener = listener.move_here()?;
     let places = Arc::new(Semaphore::new(most));
     let mut silent = quorate_gateway::Openings::default();
     loop {

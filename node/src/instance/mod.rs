@@ -3,9 +3,6 @@
 //! An instance that belongs to no grid yet opens its doors and waits: SQL sessions are told so, operators can create the grid. Once it belongs to one it
 //! starts, in this order, the shared log and peers, its member of the management group, its elements, the conversation with the active
 //! management instance. It ends in the reverse order.
-//!
-//! Three runtimes: one for consensus (Raft, peers, apply) and one for SQL and operators, so that a scan cannot depose a leader; and one of a lower
-//! priority for long queries, so that it does not hold up short ones.
 
 mod backups;
 mod bootstrap;
@@ -30,6 +27,7 @@ mod old_copy;
 mod panics;
 mod port;
 mod roles;
+mod runtimes;
 mod spill;
 mod verify;
 mod watchdog;
@@ -48,6 +46,7 @@ use futures::future::BoxFuture;
 use quorate_data::{Disk, Elements, TransactionSettings};
 use quorate_gateway::Gateway;
 use quorate_management::InstanceSpec;
+use quorate_platform::Listener;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{Identity as PeerIdentity, Peers};
 use quorate_raft::{RaftHost, RaftTimes};
@@ -73,18 +72,10 @@ use directory::{DataDirectory, Identity, Membership};
 use distributor::Distributor;
 use memory::MemoryLimit;
 use port::OperatorPort;
+use runtimes::Runtimes;
 
 /// How long operators' requests may take to end when the instance stops.
 const OPERATORS_MAX: Duration = Duration::from_secs(5);
-
-/// How long what is left in a runtime may take to end when everything of ours has.
-const RUNTIME_ENDS_MAX: Duration = Duration::from_secs(5);
-
-/// Threads of the runtime of consensus: half of the cores, since a group's tasks talk to each other all the time and a wake within a thread costs
-/// next to nothing. One is enough, since an apply that may take long is given a thread of its own (`Element::apply`).
-fn consensus_threads() -> usize {
-    std::thread::available_parallelism().map_or(2, |cores| cores.get() / 2).clamp(1, 8)
-}
 
 /// What runs once the instance belongs to a grid.
 pub(crate) struct Running {
@@ -129,9 +120,9 @@ async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
 }
 
 struct Listeners {
-    sql: std::net::TcpListener,
-    peer: std::net::TcpListener,
-    http: Option<std::net::TcpListener>,
+    sql: Listener,
+    peer: Listener,
+    http: Option<Listener>,
 }
 
 /// Runs an instance in its data directory.
@@ -155,19 +146,7 @@ async fn run_in(
     if let Some(objection) = descriptors.objection(config.max_connections) {
         tracing::warn!("{objection}");
     }
-    let consensus = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(consensus_threads())
-        .thread_name("consensus")
-        .enable_all()
-        .build()
-        .context("start the runtime of consensus")?;
-    let background = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("background")
-        .thread_stack_size(quorate_sql::parse::depth::THREAD_STACK)
-        .on_thread_start(quorate_budget::lower_priority)
-        .enable_all()
-        .build()
-        .context("start the runtime of long queries")?;
+    let runtimes = Runtimes::start()?;
     let memory = MemoryLimit::of(&config);
     tracing::info!("{memory}");
     quorate_budget::set_limit(memory.total());
@@ -179,8 +158,8 @@ async fn run_in(
         directory,
         descriptors,
         memory,
-        consensus: consensus.handle().clone(),
-        background: background.handle().clone(),
+        consensus: runtimes.consensus.clone(),
+        background: runtimes.background.clone(),
         peers: Peers::with_starts(
             PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation },
             identity.starts.clone(),
@@ -202,20 +181,13 @@ async fn run_in(
             });
         }
     }
-    consensus.spawn(watchdog::watch(serving));
     let result = instance.run(identity, listeners).await;
-    // Not in the background: what still used the log while the process ends would crash it.
-    let end =
-        move || [background, consensus].into_iter().for_each(|runtime| runtime.shutdown_timeout(RUNTIME_ENDS_MAX));
-    tokio::task::spawn_blocking(end).await.context("end the runtimes")?;
+    runtimes.shut_down().await?;
     result
 }
 
-fn bind(address: &str, key: &str) -> anyhow::Result<std::net::TcpListener> {
-    let listener = std::net::TcpListener::bind(address)
-        .with_context(|| format!("cannot listen on {address} ({key}); is another process using it?"))?;
-    listener.set_nonblocking(true).with_context(|| format!("listen on {address}"))?;
-    Ok(listener)
+fn bind(address: &str, key: &str) -> anyhow::Result<Listener> {
+    Listener::bind(address).with_context(|| format!("cannot listen on {address} ({key}); is another process using it?"))
 }
 
 struct Instance {
@@ -279,9 +251,8 @@ impl Instance {
         );
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), scratch.clone()));
         self.databases.serve(&gateway, scratch.clone());
-        let sql_listener = tokio::net::TcpListener::from_std(listeners.sql).context("listen for SQL")?;
         let doors = self.stop.now.child_token();
-        self.tasks.spawn(gateway.clone().serve(sql_listener, doors.clone()));
+        self.tasks.spawn(gateway.clone().serve(listeners.sql, doors.clone()));
         let serving = listener::serve(
             listeners.peer,
             self.consensus.clone(),
@@ -316,7 +287,6 @@ impl Instance {
         );
         self.tasks.spawn(doors.clone().run_until_cancelled_owned(console.clone().keep_history()));
         if let Some(listener) = listeners.http {
-            let listener = tokio::net::TcpListener::from_std(listener).context("listen for HTTP")?;
             self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, console)));
         }
         // Not later: without a grid it would wait for an operator, who waits for it.
@@ -504,12 +474,12 @@ impl Instance {
         let options = LogOptions {
             skips_sync: failpoint::breaks("rule.fsync"),
             is_relaxable: quorate_txn::is_relaxable,
-            boot: quorate_raft::log::boot_id(),
+            boot: quorate_platform::boot_id(),
             leases: self.config.read_lease,
             checks_files: true,
             ..LogOptions::default()
         };
-        let log = tokio::task::spawn_blocking(move || LogStore::open(&path, options)).await??;
+        let log = quorate_platform::spawn_blocking(move || LogStore::open(&path, options)).await??;
         self.peers.answer_for(&log, lengths)?;
         Ok(log)
     }

@@ -14,6 +14,7 @@ use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
 use quorate_management::service::survey::Survey;
 use quorate_management::service::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
+use quorate_platform::Socket;
 use quorate_proto::admin as pb;
 use quorate_raft::peers::Peers;
 use quorate_sql::exec::{IndexReport, OrphanReport};
@@ -292,7 +293,8 @@ impl Port for OperatorPort {
 
     async fn connect(&self, endpoint: Endpoint, address: &str) -> Result<Channel, tonic::transport::Error> {
         let (Some(credentials), address) = (self.credentials.clone(), address.to_owned()) else {
-            return endpoint.connect().await;
+            let address = address.to_owned();
+            return quorate_proto::connect_by(endpoint, move || Socket::connect(address.clone())).await;
         };
         quorate_proto::connect_by(endpoint, move || credentials.clone().dial(address.clone())).await
     }
@@ -304,7 +306,7 @@ impl Port for OperatorPort {
 
     fn audit(&self, entry: &str) {
         // A full disk must not keep the operator out who comes to help.
-        if let Err(error) = tokio::task::block_in_place(|| self.directory.audit(entry)) {
+        if let Err(error) = quorate_budget::aside(|| self.directory.audit(entry)) {
             tracing::warn!(error = format!("{error:#}"), entry, "the audit log cannot be written");
         }
     }

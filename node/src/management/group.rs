@@ -344,7 +344,7 @@ impl ManagementGroup {
     /// Stops the member, with its state in its file.
     pub async fn shut_down(&self) {
         self.group.shut_down().await;
-        tokio::task::block_in_place(|| {
+        quorate_budget::aside(|| {
             self.flush();
             self.machine.close();
         });
@@ -369,7 +369,7 @@ impl ManagementGroup {
             if model.sequence != written {
                 written = model.sequence;
                 let member = self.clone();
-                drop(tokio::task::spawn_blocking(move || member.flush()).await);
+                drop(quorate_platform::spawn_blocking(move || member.flush()).await);
             }
             if model.sequence >= purged + PURGE_EVERY {
                 purged = model.sequence;

@@ -71,7 +71,7 @@ impl KeptOrders {
     /// Takes orders if they are newer.
     pub(super) fn take(&self, orders: DesiredState) {
         // A slow disk must not hold up what else this thread serves.
-        tokio::task::block_in_place(|| {
+        quorate_budget::aside(|| {
             let acting = self.on_orders.lock();
             if orders.position() > self.position() {
                 if let Err(error) = self.write(&orders) {
@@ -94,7 +94,7 @@ impl KeptOrders {
         let mut orders = orders(first, self.instance).ok_or(Refused::NoGrid)?;
         // With the events: the era's log begins with this.
         orders.model = Some(Box::new(first.clone()));
-        tokio::task::block_in_place(|| {
+        quorate_budget::aside(|| {
             let acting = self.on_orders.lock();
             if self.position().era.number >= first.era.number {
                 return Err(PortError::Failed("another forced recovery has started a new era: see mgmtExamine".into()));

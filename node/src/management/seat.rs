@@ -146,7 +146,7 @@ impl Seat {
     pub async fn follow_orders(&self) -> anyhow::Result<()> {
         self.shut_down().await;
         if let Some(wanted) = self.wanted() {
-            tokio::task::block_in_place(|| self.change_to(wanted))?;
+            quorate_budget::aside(|| self.change_to(wanted))?;
         }
         let SeatRecord { era, member: Some(element), .. } = *self.record.lock() else { return Ok(()) };
         let Surroundings { membership, directory, raft, consensus, orders, .. } = &self.surroundings;

@@ -79,7 +79,7 @@ impl Authenticator {
             _ => return Ok(Some((socket.into(), caller("somebody", AccessLevel::Operator)))),
         };
         let Accepted { stream, protocol: Some(Protocol::Admin), caller: Some(subject), .. } =
-            own.accept_member(socket).await?
+            own.accept_member(socket.into()).await?
         else {
             return Ok(None);
         };

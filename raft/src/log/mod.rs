@@ -25,4 +25,3 @@ mod writer;
 
 pub use group::GroupLog;
 pub use store::{LogOptions, LogStore};
-pub use unsynced::boot_id;

@@ -11,12 +11,11 @@ use crate::lease::PROMISED;
 const NOTE: &str = "PROMISES";
 
 /// To be called once no other process has the log in `directory`, and before any vote changes.
-#[allow(clippy::disallowed_methods, reason = "opening the log blocks anyway, and here time itself is waited for")]
 pub(super) fn take_over(directory: &Path, will_promise: bool) -> Result<(), io::Error> {
     let path = directory.join(NOTE);
     let was_noted = path.try_exists().map_err(|error| about(&path, &error))?;
     if was_noted {
-        std::thread::sleep(PROMISED);
+        quorate_platform::block_for(PROMISED);
     }
     let noted = match (was_noted, will_promise) {
         (false, true) => File::create(&path).and_then(|_| File::open(directory)?.sync_all()),

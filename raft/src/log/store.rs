@@ -60,7 +60,7 @@ pub struct LogOptions {
     pub skips_sync: bool,
     /// Whether a command of a relaxed group may be acknowledged before it is synced.
     pub is_relaxable: fn(&Bytes) -> bool,
-    /// See [`boot_id`](super::boot_id). Without one no group is ever relaxed.
+    /// See [`quorate_platform::boot_id`]. Without one no group is ever relaxed.
     pub boot: Option<String>,
     /// Whether the elements of this log hold and grant read leases ([`Group::is_current`](crate::Group::is_current)).
     pub leases: bool,
@@ -107,6 +107,7 @@ impl LogStore {
         db_options.set_level_zero_file_num_compaction_trigger(10);
         db_options.set_compression_type(DBCompressionType::Lz4);
         db_options.set_max_background_jobs(2);
+        db_options.set_disable_auto_compactions(quorate_platform::is_simulated());
         db_options.set_bytes_per_sync(WRITEBACK_BYTES);
         db_options.set_keep_log_file_num(2);
         db_options.set_max_log_file_size(1 << 20);
@@ -186,7 +187,7 @@ impl LogStore {
     pub fn remove_group(&self, id: GroupId) -> Result<(), io::Error> {
         self.groups.lock().remove(&id);
         // What the group left in the writer's queue must not be written behind the removal: another element of the group may come.
-        self.wait_for_writer()?;
+        self.writer.drain()?;
         let start = id.as_u64().to_be_bytes().to_vec();
         let mut read = ReadOptions::default();
         if let Some(next) = id.as_u64().checked_add(1) {
@@ -227,7 +228,7 @@ impl LogStore {
         let Some(boot) = self.options.boot.as_deref().filter(|_| *relaxed != groups) else { return Ok(()) };
         if !relaxed.is_subset(&groups) {
             self.writer.relax(&*relaxed & &groups);
-            self.wait_for_writer()?;
+            self.writer.drain()?;
         }
         unsynced::keep(&self.path, boot, &groups)?;
         self.writer.relax(groups.clone());
@@ -238,13 +239,6 @@ impl LogStore {
     /// Whether a group was relaxed when the machine stopped. Its element must never vote or acknowledge again; this ends with [`LogStore::remove_group`].
     pub fn is_forgetful(&self, id: GroupId) -> Result<bool, io::Error> {
         Ok(self.db.get(key(id, KIND_FORGETFUL)).map_err(|e| other(&self.path, "read the log", e))?.is_some())
-    }
-
-    fn wait_for_writer(&self) -> Result<(), io::Error> {
-        let (done, written) = std::sync::mpsc::channel();
-        let done = Box::new(move |result| drop(done.send(result)));
-        self.writer.submit(Lane::Slow, Operation { puts: Vec::new(), deletes: Vec::new(), done });
-        written.recv().map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
     /// Keys put and deleted durably since the log was made; `None` for a log that promises nothing.

@@ -13,13 +13,6 @@ use crate::types::GroupId;
 
 const NOTE: &str = "UNSYNCED";
 
-/// What tells this run of the machine from all others, if the system says.
-#[must_use]
-pub fn boot_id() -> Option<String> {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    Some(id.trim().to_owned()).filter(|id| !id.is_empty())
-}
-
 /// The groups that were relaxed when the machine last stopped, if that was since.
 pub(super) fn forgetful(directory: &Path, boot: Option<&str>) -> Result<Vec<GroupId>, io::Error> {
     let path = directory.join(NOTE);

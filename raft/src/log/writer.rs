@@ -4,15 +4,17 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch, WriteOptions};
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::files::WalWatch;
 use super::room::Room;
@@ -50,9 +52,21 @@ impl Operation {
 }
 
 pub(super) struct Writer {
-    queue: Mutex<Option<Sender<(Lane, Operation)>>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    /// `None` only while the writer is dropped.
+    queue: Option<Sender<(Lane, Operation)>>,
+    driver: Driver,
     progress: Arc<Progress>,
+}
+
+/// What executes the writes.
+enum Driver {
+    Thread(Option<JoinHandle<()>>),
+    /// A simulation has only one thread.
+    Task {
+        batches: Arc<Mutex<Batches>>,
+        submitted: Arc<Notify>,
+        _task: AbortOnDropHandle<()>,
+    },
 }
 
 #[derive(Default)]
@@ -74,13 +88,26 @@ impl Writer {
         let (queue, operations) = channel();
         let progress = Arc::<Progress>::default();
         progress.synced.store(db.latest_sequence_number(), Ordering::Relaxed);
-        let shared = progress.clone();
-        let thread = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
-            let _watch = EndOnPanic("the log writer panicked");
-            let options = if skips_sync { WriteOptions::default() } else { synced() };
-            run(&db, &options, &operations, before_sync, wal, &shared);
-        })?;
-        Ok(Self { queue: Mutex::new(Some(queue)), thread: Mutex::new(Some(thread)), progress })
+        let batches = Batches {
+            db,
+            operations,
+            slow: VecDeque::new(),
+            batch: None,
+            synced: if skips_sync { WriteOptions::default() } else { synced() },
+            unsynced: WriteOptions::default(),
+            before_sync,
+            wal,
+            room: Room::default(),
+            progress: progress.clone(),
+        };
+        let driver = if quorate_platform::is_simulated() {
+            let (batches, submitted) = (Arc::new(Mutex::new(batches)), Arc::<Notify>::default());
+            let task = AbortOnDropHandle::new(tokio::spawn(run_simulated(Arc::downgrade(&batches), submitted.clone())));
+            Driver::Task { batches, submitted, _task: task }
+        } else {
+            Driver::Thread(Some(std::thread::Builder::new().name("log-writer".into()).spawn(|| run(batches))?))
+        };
+        Ok(Self { queue: Some(queue), driver, progress })
     }
 
     pub(super) fn syncs(&self) -> u64 {
@@ -105,52 +132,91 @@ impl Writer {
         *self.progress.rider.lock() = Some((key, value));
     }
 
-    /// Queues an operation. After the store was closed the operation is refused through its callback.
+    /// Queues an operation. If the writer has ended, the operation is refused through its callback.
     pub(super) fn submit(&self, lane: Lane, operation: Operation) {
-        let queue = self.queue.lock();
-        let refused = match queue.as_ref() {
+        let refused = match &self.queue {
             Some(queue) => queue.send((lane, operation)).err().map(|e| e.0.1),
             None => Some(operation),
         };
-        drop(queue);
         if let Some(operation) = refused {
             (operation.done)(Err(io::Error::other("the log is closed")));
         }
+        if let Driver::Task { submitted, .. } = &self.driver {
+            submitted.notify_one();
+        }
+    }
+
+    /// Blocks until everything that was submitted is synced.
+    pub(super) fn drain(&self) -> Result<(), io::Error> {
+        let (done, written) = channel();
+        let done = Box::new(move |result| drop(done.send(result)));
+        self.submit(Lane::Slow, Operation { puts: Vec::new(), deletes: Vec::new(), done });
+        if let Driver::Task { batches, .. } = &self.driver {
+            batches.lock().write_all();
+        }
+        written.recv().map_err(|_| io::Error::other("the log writer has ended"))?
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        *self.queue.lock() = None;
-        if let Some(thread) = self.thread.lock().take() {
-            drop(thread.join());
+        self.queue = None;
+        match &mut self.driver {
+            Driver::Thread(thread) => drop(thread.take().map(JoinHandle::join)),
+            Driver::Task { batches, .. } => batches.lock().write_all(),
         }
     }
 }
 
 // `bench/instructions` counts it by its name.
 #[inline(never)]
-fn run(
-    db: &DB,
-    options: &WriteOptions,
-    operations: &Receiver<(Lane, Operation)>,
-    before_sync: Option<fn()>,
-    mut wal: Option<WalWatch>,
-    progress: &Progress,
-) {
-    let (mut slow, unsynced, mut room) = (VecDeque::new(), WriteOptions::default(), Room::default());
+fn run(mut batches: Batches) {
+    let _watch = EndOnPanic("the log writer panicked");
+    while let Ok(first) = batches.operations.recv() {
+        batches.collect(Some(first));
+        batches.write_all();
+    }
+}
+
+async fn run_simulated(batches: Weak<Mutex<Batches>>, submitted: Arc<Notify>) {
     loop {
-        let first = if slow.is_empty() {
-            let Ok(first) = operations.recv() else { return };
-            Some(first)
-        } else {
-            None
-        };
+        submitted.notified().await;
+        while batches.upgrade().is_some_and(|batches| batches.lock().collect(None)) {
+            quorate_platform::simulation::disk_delay().await;
+            if let Some(batches) = batches.upgrade() {
+                batches.lock().write();
+            }
+        }
+    }
+}
+
+/// Groups the queued operations into batches, and writes them.
+struct Batches {
+    db: Arc<DB>,
+    operations: Receiver<(Lane, Operation)>,
+    slow: VecDeque<Operation>,
+    /// The operations of the next write, and whether it must be synced.
+    batch: Option<(Vec<Operation>, bool)>,
+    synced: WriteOptions,
+    unsynced: WriteOptions,
+    before_sync: Option<fn()>,
+    wal: Option<WalWatch>,
+    room: Room,
+    progress: Arc<Progress>,
+}
+
+impl Batches {
+    /// Forms the next batch, unless one is formed already. Returns whether there is one. Does not block.
+    fn collect(&mut self, first: Option<(Lane, Operation)>) -> bool {
+        if self.batch.is_some() {
+            assert!(first.is_none(), "an operation is taken from the queue only between two batches");
+            return true;
+        }
         let (mut waiting, mut size, mut syncs) = (Vec::new(), 0, false);
-        for (lane, operation) in first.into_iter().chain(operations.try_iter()) {
-            syncs = syncs || !matches!(lane, Lane::Relaxable(group) if progress.relaxed.lock().contains(&group));
+        for (lane, operation) in first.into_iter().chain(self.operations.try_iter()) {
+            syncs = syncs || !matches!(lane, Lane::Relaxable(group) if self.progress.relaxed.lock().contains(&group));
             match lane {
-                Lane::Slow => slow.push_back(operation),
+                Lane::Slow => self.slow.push_back(operation),
                 Lane::Fast | Lane::Relaxable(_) => {
                     size += operation.size();
                     waiting.push(operation);
@@ -160,10 +226,27 @@ fn run(
                 break;
             }
         }
-        syncs |= !slow.is_empty();
-        waiting.extend(slow.pop_front());
+        syncs |= !self.slow.is_empty();
+        waiting.extend(self.slow.pop_front());
+        if waiting.is_empty() {
+            return false;
+        }
+        *self.progress.writing_since.lock() = Some(Instant::now());
+        self.batch = Some((waiting, syncs));
+        true
+    }
+
+    fn write_all(&mut self) {
+        while self.collect(None) {
+            self.write();
+        }
+    }
+
+    /// Writes the batch that was formed, and reports to its operations.
+    fn write(&mut self) {
+        let Some((waiting, syncs)) = self.batch.take() else { return };
         let mut batch = WriteBatch::default();
-        if let Some((key, value)) = progress.rider.lock().take_if(|_| syncs) {
+        if let Some((key, value)) = self.progress.rider.lock().take_if(|_| syncs) {
             batch.put(key, value);
         }
         for operation in &waiting {
@@ -174,28 +257,29 @@ fn run(
                 batch.put(key, value);
             }
         }
-        *progress.writing_since.lock() = Some(Instant::now());
-        if let Some(hook) = before_sync {
+        if let Some(hook) = self.before_sync {
             hook();
         }
         // Also before the write, which could extend a truncated file past its old length and so hide the gap.
-        if let Some(lost) = wal.as_mut().and_then(WalWatch::check) {
-            lost.end_process(db);
-        }
-        room.make_for(batch.size_in_bytes(), syncs, db.path());
-        if let Err(error) = db.write_opt(batch, if syncs { options } else { &unsynced }) {
+        self.check_wal();
+        self.room.make_for(batch.size_in_bytes(), syncs, self.db.path());
+        if let Err(error) = self.db.write_opt(batch, if syncs { &self.synced } else { &self.unsynced }) {
             crate::fatal(&format!("could not write the log: {error}"));
         }
-        if let Some(lost) = wal.as_mut().and_then(WalWatch::check) {
-            lost.end_process(db);
-        }
-        *progress.writing_since.lock() = None;
+        self.check_wal();
+        *self.progress.writing_since.lock() = None;
         if syncs {
-            progress.syncs.fetch_add(1, Ordering::Relaxed);
-            progress.synced.store(db.latest_sequence_number(), Ordering::Relaxed);
+            self.progress.syncs.fetch_add(1, Ordering::Relaxed);
+            self.progress.synced.store(self.db.latest_sequence_number(), Ordering::Relaxed);
         }
         for operation in waiting {
             (operation.done)(Ok(()));
+        }
+    }
+
+    fn check_wal(&mut self) {
+        if let Some(lost) = self.wal.as_mut().and_then(WalWatch::check) {
+            lost.end_process(&self.db);
         }
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use quorate_platform::Socket;
 use quorate_tls::{Protocol, Stream};
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -381,9 +381,8 @@ pub(super) async fn connect(
     listened: impl FnOnce(),
 ) -> Result<Stream, io::Error> {
     let attempt = async {
-        let socket = TcpStream::connect(address).await?;
+        let socket = Socket::connect(address).await?;
         listened();
-        socket.set_nodelay(true)?;
         let mut stream = match shared.credentials.get() {
             Some(credentials) => credentials.connect(socket, Protocol::Peer).await?,
             None => socket.into(),

@@ -71,7 +71,7 @@ pub(crate) async fn has_password(roles: &Roles, user: &str, password: &str, from
     let (role, now) = (roles.all.get(user), timestamp_from_system(SystemTime::now()));
     let (verifier, password) = (role.and_then(|role| role.verifier.clone()), password.to_owned());
     let verifier = verifier.unwrap_or_else(|| made_up(seed, user));
-    let fits = tokio::task::spawn_blocking(move || scram::is_of(&verifier, &password)).await.unwrap_or(false);
+    let fits = quorate_platform::spawn_blocking(move || scram::is_of(&verifier, &password)).await.unwrap_or(false);
     let is_in = fits && role.is_some_and(|role| role.login && role.valid_until.is_none_or(|end| now < end));
     if let Some(at) = failures.answer_at(from, user, !is_in) {
         tokio::time::sleep_until(at).await;

@@ -12,11 +12,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use quorate_platform::Socket;
 use quorate_sql::error::Error;
 use quorate_sql::settings::KeepAlive;
 use quorate_tls::Encryption;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 
 use crate::message::{self, Frame};
 use crate::registry::{Ending, Member};
@@ -51,18 +50,18 @@ impl From<Ending> for Close {
 }
 
 /// By default a client whose host has died is noticed within two minutes.
-pub(crate) fn set_keep_alive(stream: &TcpStream, wanted: KeepAlive) -> io::Result<()> {
+pub(crate) fn set_keep_alive(stream: &Socket, wanted: KeepAlive) -> io::Result<()> {
     let or = |value: u32, default: u32| if value == 0 { default } else { value };
     let keep_alive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(or(wanted.idle, 60).into()))
         .with_interval(Duration::from_secs(or(wanted.interval, 10).into()))
         .with_retries(or(wanted.count, 6));
-    socket2::SockRef::from(stream).set_tcp_keepalive(&keep_alive)
+    stream.set_keepalive(&keep_alive)
 }
 
 /// Socket and buffers.
 pub struct Io {
-    stream: Arc<TcpStream>,
+    stream: Arc<Socket>,
     encryption: Option<Box<Encryption>>,
     member: Arc<Member>,
     input: BytesMut,
@@ -77,7 +76,7 @@ pub struct Io {
 impl Io {
     /// Wraps a socket; `input` is what was already read from it.
     pub fn new(
-        (stream, encryption): (Arc<TcpStream>, Option<Box<Encryption>>),
+        (stream, encryption): (Arc<Socket>, Option<Box<Encryption>>),
         member: Arc<Member>,
         input: BytesMut,
         message_bytes_max: usize,
@@ -177,7 +176,7 @@ impl Io {
     /// Says that nothing more comes, and forgets what the client sends until it hangs up. Closing a socket with something unread takes back what was
     /// written.
     pub async fn drain(&mut self) -> io::Result<()> {
-        socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Write)?;
+        self.stream.shut_down(std::net::Shutdown::Write)?;
         loop {
             self.stream.readable().await?;
             self.input.clear();
@@ -253,10 +252,8 @@ impl Io {
             }
             ready!(self.stream.poll_read_ready(context))?;
             let read = match &mut self.encryption {
-                Some(encryption) => encryption.read_tls(&mut Socket(&self.stream)),
-                None => read_some(&self.stream, self.input.capacity() - self.input.len(), || {
-                    self.stream.try_read_buf(&mut self.input)
-                }),
+                Some(encryption) => encryption.read_tls(&mut NonBlocking(&self.stream)),
+                None => self.stream.try_read_buf(&mut self.input),
             };
             match read {
                 Ok(0) => return Poll::Ready(Err(Close::Gone)),
@@ -270,15 +267,15 @@ impl Io {
 }
 
 /// A socket as TLS reads and writes it: nothing waits.
-struct Socket<'a>(&'a TcpStream);
+struct NonBlocking<'a>(&'a Socket);
 
-impl io::Read for Socket<'_> {
+impl io::Read for NonBlocking<'_> {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        read_some(self.0, room.len(), || self.0.try_read(room))
+        self.0.try_read(room)
     }
 }
 
-impl io::Write for Socket<'_> {
+impl io::Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }
@@ -293,10 +290,10 @@ impl io::Write for Socket<'_> {
 }
 
 /// As [`Io::write_some`].
-fn write_encrypted(encryption: &mut Encryption, stream: &TcpStream, output: &mut BytesMut) -> io::Result<bool> {
+fn write_encrypted(encryption: &mut Encryption, stream: &Socket, output: &mut BytesMut) -> io::Result<bool> {
     loop {
         while encryption.wants_write() {
-            match encryption.write_tls(&mut Socket(stream)) {
+            match encryption.write_tls(&mut NonBlocking(stream)) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
@@ -329,22 +326,4 @@ fn take_decrypted(encryption: &mut Encryption, input: &mut BytesMut) -> io::Resu
         left -= length;
     }
     Ok(state.plaintext_bytes_to_read() > 0)
-}
-
-/// Reads once. A read that gave less than there was room for has emptied the socket: its readiness is taken back at once, which saves the next
-/// read that would only say so.
-fn read_some(stream: &TcpStream, room: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
-    let mut short = None;
-    let result = stream.try_io(Interest::READABLE, || {
-        let count = read()?;
-        if count > 0 && count < room {
-            short = Some(count);
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
-        Ok(count)
-    });
-    match short {
-        Some(count) => Ok(count),
-        None => result,
-    }
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
+use quorate_platform::{Listener, Socket};
 use quorate_sql::catalog::Roles;
 use quorate_sql::context::Endpoints;
 use quorate_sql::error::{Error, SqlState};
@@ -33,7 +34,6 @@ use quorate_sql::session::{Environment, Session, Timer};
 use quorate_sql::storage::Database;
 use quorate_tls::Credentials;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -202,11 +202,11 @@ impl Gateway {
 
     /// Accepts connections until `shutdown`, then tells all sessions 57P01, waits for them up to the grace, and drops the rest. All tasks
     /// have ended when it returns. A gateway serves once: it is closed afterwards.
-    pub fn serve(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
+    pub fn serve(self: Arc<Self>, listener: Listener, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.accept_until(listener, shutdown))
     }
 
-    async fn accept_until(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) {
+    async fn accept_until(self: Arc<Self>, listener: Listener, shutdown: CancellationToken) {
         let (mut sessions, mut openings) = (JoinSet::new(), Openings::default());
         let mut watch = tokio::time::interval(WATCH_INTERVAL);
         watch.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -323,7 +323,7 @@ impl Gateway {
     /// One connection, from its first byte to its last.
     async fn connection(
         self: Arc<Self>,
-        socket: TcpStream,
+        socket: Socket,
         address: SocketAddr,
         sent_away: oneshot::Receiver<()>,
         shutdown: CancellationToken,
@@ -480,7 +480,7 @@ impl Gateway {
 }
 
 /// Answers are single writes already, so waiting for more to send only costs time.
-fn prepare_socket(stream: &TcpStream) -> std::io::Result<()> {
+fn prepare_socket(stream: &Socket) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     io::set_keep_alive(stream, quorate_sql::settings::KeepAlive::default())
 }

@@ -10,14 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
-use futures::FutureExt;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
+use quorate_platform::Socket;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::{CancelHandle, Session, Termination, TransactionStatus, Watcher};
-use socket2::SockRef;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 /// Process ids of one gateway: the millions of an id are its gateway's number, so that it is unique in the grid.
@@ -283,7 +280,7 @@ impl Member {
 
 struct Entry {
     member: Arc<Member>,
-    stream: Arc<TcpStream>,
+    stream: Arc<Socket>,
     secret: i32,
     /// `turn` at the last look of the watch.
     turn_seen: u64,
@@ -372,7 +369,7 @@ impl Registry {
     pub fn enter(
         self: &Arc<Self>,
         applicant: Applicant,
-        stream: &Arc<TcpStream>,
+        stream: &Arc<Socket>,
         connections_max: usize,
     ) -> Result<Option<Ticket>, Error> {
         let mut table = self.table.lock();
@@ -434,7 +431,7 @@ impl Registry {
     pub fn cut(&self, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
         let count = self.end(Ending::Disconnected, &choose);
         for entry in self.table.lock().entries.values().filter(|entry| choose(&entry.info())) {
-            if let Err(error) = SockRef::from(&*entry.stream).shutdown(Shutdown::Both) {
+            if let Err(error) = entry.stream.shut_down(Shutdown::Both) {
                 tracing::debug!(process_id = entry.info.process_id, %error, "cut connection");
             }
         }
@@ -507,9 +504,7 @@ impl Registry {
             if !unchanged || turn % 2 == 0 {
                 continue;
             }
-            if let Some(Ok(ready)) = entry.stream.ready(Interest::READABLE).now_or_never()
-                && ready.is_read_closed()
-            {
+            if entry.stream.is_read_closed() {
                 tracing::debug!(process_id = entry.info.process_id, "client disconnected; cancelling its statement");
                 entry.member.cancel();
             }
@@ -519,12 +514,14 @@ impl Registry {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpStream;
+
     use super::*;
 
-    async fn stream() -> (Arc<TcpStream>, TcpStream) {
+    async fn stream() -> (Arc<Socket>, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connects");
-        (Arc::new(listener.accept().await.expect("accepts").0), client)
+        (Arc::new(listener.accept().await.expect("accepts").0.into()), client)
     }
 
     fn applicant(database: &str) -> Applicant {

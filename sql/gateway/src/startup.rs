@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::{Buf, BytesMut};
+use quorate_platform::Socket;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::MAX_NAME_BYTES;
 use quorate_sql::settings::shown_name;
 use quorate_tls::{Accepted, Credentials, Protocol, Stream, Subject};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::message::violation;
 
@@ -102,7 +102,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(socket: TcpStream, address: SocketAddr) -> Client {
+    pub(crate) fn new(socket: Socket, address: SocketAddr) -> Client {
         Client {
             stream: socket.into(),
             address,
@@ -371,7 +371,7 @@ mod tests {
             };
             let accept = async {
                 let (socket, address) = listener.accept().await.expect("accepted");
-                let mut client = Client::new(socket, address);
+                let mut client = Client::new(socket.into(), address);
                 let Ok(Opening::Tls { is_direct }) = open(&mut client, true).await else { panic!("{negotiation}") };
                 assert_eq!(is_direct, negotiation == "direct");
                 open(&mut client.encrypt(&credentials, is_direct).await.expect("a handshake"), true).await

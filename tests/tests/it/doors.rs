@@ -54,8 +54,8 @@ async fn dial(port: u16, certificates: Option<&Path>, protocol: Protocol) -> std
     let socket = TcpStream::connect(("127.0.0.1", port)).await?;
     match certificates {
         None => Ok(socket.into()),
-        Some(own) if Credentials::are_in(own) => Credentials::open(own).unwrap().connect(socket, protocol).await,
-        Some(own) => Trust::open(own).unwrap().connect(socket, protocol).await,
+        Some(own) if Credentials::are_in(own) => Credentials::open(own).unwrap().connect(socket.into(), protocol).await,
+        Some(own) => Trust::open(own).unwrap().connect(socket.into(), protocol).await,
     }
 }
 

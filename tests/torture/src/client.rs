@@ -124,7 +124,7 @@ impl Session {
         if protocol != Protocol::Simple {
             return extended::Connection::open(gateway).await.map(Session::Extended);
         }
-        let (client, connection) = gateway.connect(NoTls).await?;
+        let (client, connection) = gateway.connect_raw(extended::dial(gateway).await?, NoTls).await?;
         Ok(Session::Simple { client, _connection: AbortOnDropHandle::new(tokio::spawn(connection)) })
     }
 

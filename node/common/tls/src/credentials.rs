@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_platform::Socket;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::ring::default_provider;
@@ -19,7 +20,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -118,7 +118,7 @@ fn calling_instances(roots: Arc<RootCertStore>) -> Result<ConfigBuilder<ClientCo
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(Servers::Instances(roots))))
 }
 
-async fn connect(mut config: ClientConfig, socket: TcpStream, protocol: Protocol) -> io::Result<TlsStream<TcpStream>> {
+async fn connect(mut config: ClientConfig, socket: Socket, protocol: Protocol) -> io::Result<TlsStream<Socket>> {
     (config.alpn_protocols, config.resumption) = (vec![protocol.name()], Resumption::disabled());
     let name = ServerName::from(socket.peer_addr()?.ip());
     TlsConnector::from(Arc::new(config)).connect(name, socket).await
@@ -137,7 +137,7 @@ impl Trust {
     }
 
     /// The handshake with an instance.
-    pub async fn connect(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
+    pub async fn connect(&self, socket: Socket, protocol: Protocol) -> io::Result<Stream> {
         connect((*self.0).clone(), socket, protocol).await.map(Stream::tls)
     }
 }
@@ -333,25 +333,25 @@ impl Credentials {
     }
 
     /// The handshake at the port for instances and operators. A caller need not show a certificate.
-    pub async fn accept_member(&self, socket: TcpStream) -> io::Result<Accepted> {
+    pub async fn accept_member(&self, socket: Socket) -> io::Result<Accepted> {
         let loaded = self.current();
         accept(&loaded.for_members, &loaded, socket).await
     }
 
     /// The handshake with a client of SQL, which may show one.
-    pub async fn accept_client(&self, socket: TcpStream) -> io::Result<Accepted> {
+    pub async fn accept_client(&self, socket: Socket) -> io::Result<Accepted> {
         let loaded = self.current();
         accept(&loaded.for_sql, &loaded, socket).await
     }
 
     /// The handshake at the port for HTTP.
-    pub async fn accept_browser(&self, socket: TcpStream) -> io::Result<Stream> {
+    pub async fn accept_browser(&self, socket: Socket) -> io::Result<Stream> {
         let loaded = self.current();
         Ok(accept(&loaded.for_browsers, &loaded, socket).await?.stream)
     }
 
     /// The handshake with an instance. That it refuses this certificate may show only at the first read.
-    pub async fn connect(&self, socket: TcpStream, protocol: Protocol) -> io::Result<Stream> {
+    pub async fn connect(&self, socket: Socket, protocol: Protocol) -> io::Result<Stream> {
         let config = self.current().client.clone();
         let stream = connect(config, socket, protocol).await?;
         match stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?)) {
@@ -362,13 +362,11 @@ impl Credentials {
 
     /// Connects to an instance, `HOST:PORT`, for gRPC.
     pub async fn dial(self: Arc<Self>, address: String) -> io::Result<Stream> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        self.connect(socket, Protocol::Admin).await
+        self.connect(Socket::connect(address).await?, Protocol::Admin).await
     }
 }
 
-async fn accept(acceptor: &TlsAcceptor, loaded: &Loaded, socket: TcpStream) -> io::Result<Accepted> {
+async fn accept(acceptor: &TlsAcceptor, loaded: &Loaded, socket: Socket) -> io::Result<Accepted> {
     let stream = acceptor.accept(socket).await?;
     let (_, handshake) = stream.get_ref();
     let named = |protocol: &Protocol| handshake.alpn_protocol() == Some(&protocol.name()[..]);

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_platform::Socket;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
@@ -127,7 +128,8 @@ impl SslMode {
             };
         }
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(config.clone()).connect(name, socket).await.map_err(explain_handshake)?;
+        let stream =
+            TlsConnector::from(config.clone()).connect(name, Socket::from(socket)).await.map_err(explain_handshake)?;
         if self.is_direct && stream.get_ref().1.alpn_protocol().is_none() {
             return Err(io::Error::other("the server accepted TLS, but did not select the protocol \"postgresql\""));
         }

@@ -1,12 +1,11 @@
 //! A connection with or without TLS. Whoever writes to one flushes it: TLS may keep what the socket has not taken yet.
 
 use std::io;
-use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use quorate_platform::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 /// The state of TLS for a caller that reads and writes the socket itself.
@@ -16,24 +15,24 @@ pub type Encryption = rustls::Connection;
 #[derive(Debug)]
 pub enum Stream {
     /// Not encrypted.
-    Plain(TcpStream),
+    Plain(Socket),
     /// After its handshake.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<Socket>>),
 }
 
-impl From<TcpStream> for Stream {
-    fn from(stream: TcpStream) -> Stream {
-        Stream::Plain(stream)
+impl<S: Into<Socket>> From<S> for Stream {
+    fn from(socket: S) -> Stream {
+        Stream::Plain(socket.into())
     }
 }
 
 impl Stream {
-    pub(crate) fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Stream {
+    pub(crate) fn tls(stream: impl Into<TlsStream<Socket>>) -> Stream {
         Stream::Tls(Box::new(stream.into()))
     }
 
     /// Its socket.
-    pub fn socket(&mut self) -> &mut TcpStream {
+    pub fn socket(&mut self) -> &mut Socket {
         match self {
             Stream::Plain(socket) => socket,
             Stream::Tls(stream) => stream.get_mut().0,
@@ -42,13 +41,11 @@ impl Stream {
 
     /// Has the caller's runtime drive the socket from now on.
     pub fn move_here(&mut self) -> io::Result<()> {
-        let socket = self.socket();
-        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
-        Ok(())
+        self.socket().move_here()
     }
 
     /// Its socket, and its encryption with whatever that has read and not given out.
-    pub fn into_parts(self) -> (TcpStream, Option<Box<Encryption>>) {
+    pub fn into_parts(self) -> (Socket, Option<Box<Encryption>>) {
         let (socket, encryption) = match self {
             Stream::Plain(socket) => return (socket, None),
             Stream::Tls(stream) => match *stream {

@@ -33,7 +33,8 @@ async fn meet(server: &Credentials, caller: &Credentials) -> Option<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (called, _) = listener.accept().await.unwrap();
-    let (accepted, _stream) = tokio::join!(server.accept_member(called), caller.connect(socket, Protocol::Peer));
+    let (accepted, _stream) =
+        tokio::join!(server.accept_member(called.into()), caller.connect(socket.into(), Protocol::Peer));
     Some(accepted.ok()?.caller?.to_string())
 }
 
@@ -135,7 +136,7 @@ async fn an_expired_certificate_is_reported_with_its_date() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mode = SslMode::new("verify-full", Some(&own.join("ca.crt")), None).unwrap();
     let mode = mode.with_negotiation("direct").unwrap();
-    let accept = async { server.accept_client(listener.accept().await.unwrap().0).await };
+    let accept = async { server.accept_client(listener.accept().await.unwrap().0.into()).await };
     let (_, connected) = tokio::join!(accept, mode.connect("127.0.0.1", listener.local_addr().unwrap().port()));
     assert_eq!(connected.unwrap_err().to_string(), format!("the server's certificate {expired}"));
 }

@@ -118,7 +118,7 @@ impl Dropped {
         if is_scanned && database.feature_level() >= Feature::Descriptors.level() {
             return Ok(());
         }
-        let stored = leader(database, set).map(|replica| tokio::task::block_in_place(|| stored_ids(&replica)));
+        let stored = leader(database, set).map(|replica| quorate_budget::aside(|| stored_ids(&replica)));
         let Some(mut dead) = stored.transpose().map_err(failed)? else { return Ok(()) };
         let mut known = database.refresh_catalog(set).await?;
         dead.retain(|id| is_dead(&known, *id));

@@ -334,7 +334,7 @@ impl Elements {
         self.tasks.close();
         self.tasks.wait().await;
         // The machine may be switched off next.
-        tokio::task::block_in_place(|| self.relax(&[]));
+        quorate_budget::aside(|| self.relax(&[]));
     }
 
     /// Whether another local element of the same set, a predecessor or successor, satisfies `is`.

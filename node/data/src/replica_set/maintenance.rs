@@ -175,12 +175,12 @@ impl Maintenance {
             let marks = (order.level >= Feature::TopologyChanges.level()).then(|| retention.clone());
             // In a separate task, so that a slow disk does not delay transaction timers.
             let flushing = async move {
-                if let Some(Err(error)) = marks.map(|marks| tokio::task::block_in_place(|| marks.save(&directory))) {
+                if let Some(Err(error)) = marks.map(|marks| quorate_budget::aside(|| marks.save(&directory))) {
                     tracing::warn!(element, %error, "cannot save the timestamps used for log retention");
                 }
                 let purgeable = positions.as_ref().and_then(ReplicaPositions::purgeable);
                 if let Some(Err(error)) =
-                    positions.map(|positions| tokio::task::block_in_place(|| positions.save(&directory)))
+                    positions.map(|positions| quorate_budget::aside(|| positions.save(&directory)))
                 {
                     tracing::warn!(element, %error, "cannot record how much of the log the copies hold");
                 }

@@ -64,7 +64,7 @@ impl Sweeps {
         if !self.is_in_round {
             self.swept = flushed;
         }
-        self.running = Some(tokio::task::spawn_blocking(move || {
+        self.running = Some(quorate_platform::spawn_blocking(move || {
             let (_turn, began) = (turn, Instant::now());
             let is_complete = replica.sweep(&|bytes| disk.space_level() != SpaceLevel::Short && disk.fits(bytes));
             (began.elapsed(), is_complete)
@@ -105,7 +105,7 @@ impl Compaction {
         let Some(turn) = disk.compaction_permit() else { return };
         self.kept = kept;
         let disk = disk.clone();
-        self.running = Some(tokio::task::spawn_blocking(move || {
+        self.running = Some(quorate_platform::spawn_blocking(move || {
             let (_turn, began) = (turn, Instant::now());
             let is_whole = replica.reclaim(what, &|bytes| disk.fits(bytes));
             (began.elapsed(), is_whole)

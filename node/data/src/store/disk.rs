@@ -130,7 +130,7 @@ impl Disk {
             if self.space_level() > SpaceLevel::Ample
                 && let Some(_turn) = stop.run_until_cancelled(self.compacting.lock()).await
             {
-                tokio::task::block_in_place(|| log.reclaim(&|bytes| self.fits(bytes)));
+                quorate_budget::aside(|| log.reclaim(&|bytes| self.fits(bytes)));
             }
         }
     }

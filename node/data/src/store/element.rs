@@ -221,7 +221,7 @@ impl Element {
             group.shut_down().await;
         }
         let (store, in_use) = (Arc::downgrade(&self.replica()), self.replica().in_use());
-        let closed = tokio::task::spawn_blocking(move || self.replica().close()).await;
+        let closed = quorate_platform::spawn_blocking(move || self.replica().close()).await;
         closed.map_err(|e| MachineFailed(e.to_string()))?.map_err(|e| MachineFailed(e.to_string()))?;
         // Requests in progress still hold the store, which cannot be reopened until they end.
         let released = async {

@@ -32,7 +32,7 @@ impl Offload {
     pub(crate) fn run<T>(&self, bytes: usize, long: bool, apply: impl FnOnce() -> T) -> T {
         let (began, large) = (Instant::now(), bytes >= LARGE);
         let is_offloaded = long || large || self.is_active(began);
-        let result = if is_offloaded { tokio::task::block_in_place(apply) } else { apply() };
+        let result = if is_offloaded { quorate_budget::aside(apply) } else { apply() };
         let ended = Instant::now();
         if large || ended - began >= SLOW {
             *self.until.lock() = Some(ended + OFFLOAD_PERIOD);

@@ -112,7 +112,7 @@ impl<P: Port> AdminService<P> {
 
 /// With a thousand sets it takes seconds, which a thread that serves clients does not have.
 async fn simulate(model: Model) -> Result<Plan, PortError> {
-    let plan = tokio::task::spawn_blocking(move || crate::planning::planner::simulation::simulate(&model)).await;
+    let plan = quorate_platform::spawn_blocking(move || crate::planning::planner::simulation::simulate(&model)).await;
     Ok(plan.map_err(|error| PortError::Failed(format!("cannot compute the plan: {error}")))??)
 }
 

@@ -16,7 +16,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak, mpsc};
-use std::thread;
 
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::compaction_filter::{CompactionFilter, Decision};
@@ -330,6 +329,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     }
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
+    // They run on other threads, at times that a seed does not determine.
+    options.set_disable_auto_compactions(quorate_platform::is_simulated());
     options.set_compression_type(DBCompressionType::Lz4);
     // A full buffer flushes all families, so none may fill up much before the others do; what all of them use together is bounded
     // as well. Blocks are small, since most buffers stay nearly empty.
@@ -518,7 +519,7 @@ impl Kv for RocksKv {
     fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
         // The snapshot borrows the store, so the thread takes it, and tells when it has.
         let (taken, wait) = mpsc::channel();
-        thread::spawn(move || {
+        quorate_platform::spawn_thread(move || {
             let snapshot = self.db.snapshot();
             // The receiver waits below.
             let _ = taken.send(());

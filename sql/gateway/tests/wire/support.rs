@@ -52,7 +52,7 @@ impl Server {
         let gateway =
             Arc::new(Gateway::new(config, Arc::new(OneDatabase(Arc::new(MemoryDatabase::new()))), Arc::default()));
         let shutdown = CancellationToken::new();
-        let task = tokio::spawn(gateway.clone().serve(listener, shutdown.clone()));
+        let task = tokio::spawn(gateway.clone().serve(listener.into(), shutdown.clone()));
         Server { gateway, address, shutdown, task }
     }
 

@@ -8,7 +8,7 @@ use std::io;
 
 use anyhow::Context as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_postgres::config::Host;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls};
@@ -17,7 +17,7 @@ use super::{Error, TextRows, parameters};
 
 const DEFAULT_PORT: u16 = 5432;
 
-trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
@@ -30,7 +30,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to the first host of `gateway` that accepts.
+    /// Connects and authenticates.
     pub(super) async fn open(gateway: &Config) -> Result<Connection, Error> {
         let mut socket = dial(gateway).await?;
         drop(gateway.connect_raw(&mut socket, NoTls).await?);
@@ -101,16 +101,18 @@ fn is_outdated(error: &Error) -> bool {
     error.state == Some(SqlState::FEATURE_NOT_SUPPORTED) && error.text.starts_with("cached plan")
 }
 
-async fn dial(gateway: &Config) -> io::Result<Box<dyn Socket>> {
+/// Connects to the first host of `gateway` that accepts.
+pub(super) async fn dial(gateway: &Config) -> io::Result<Box<dyn Socket>> {
     let addresses = gateway.get_hostaddrs().iter().map(|address| Host::Tcp(address.to_string())).collect::<Vec<_>>();
     let (hosts, ports) = (if addresses.is_empty() { gateway.get_hosts() } else { &addresses }, gateway.get_ports());
     let mut error = io::Error::other("the address names no host");
     for (number, host) in hosts.iter().enumerate() {
         let port = ports.get(number).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
         let socket = match host {
-            Host::Tcp(name) => TcpStream::connect((name.as_str(), port))
-                .await
-                .and_then(|socket| socket.set_nodelay(true).map(|()| Box::new(socket) as Box<dyn Socket>)),
+            Host::Tcp(name) => {
+                let address = if name.contains(':') { format!("[{name}]:{port}") } else { format!("{name}:{port}") };
+                quorate_platform::Socket::connect(address).await.map(|socket| Box::new(socket) as Box<dyn Socket>)
+            }
             Host::Unix(directory) => UnixStream::connect(directory.join(format!(".s.PGSQL.{port}")))
                 .await
                 .map(|socket| Box::new(socket) as Box<dyn Socket>),

@@ -123,9 +123,7 @@ impl Source for ReplicaSource<'_> {
         let mut local = Vec::with_capacity(probes.len());
         for batch in probes.chunks(PROBES_AT_ONCE) {
             // The reads may wait for the disk.
-            tokio::task::block_in_place(|| {
-                local.extend(batch.iter().map(|probe| source.read_locally(probe, rows_max)))
-            });
+            quorate_budget::aside(|| local.extend(batch.iter().map(|probe| source.read_locally(probe, rows_max))));
             tokio::task::yield_now().await;
         }
         let mut missing = Vec::from_iter((0..probes.len()).filter(|at| local[*at].is_none()));

@@ -243,7 +243,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
         }
         (Goal::Destroyed, status) if status != Status::Destroyed => {
             // Gigabytes are removed, while sessions are served by the same threads.
-            tokio::task::block_in_place(|| destroy(elements, entry, order));
+            quorate_budget::aside(|| destroy(elements, entry, order));
             true
         }
         _ => false,
@@ -288,7 +288,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
     }
     entry.state.lock().made |= creating;
     if let Some(seed) = seed(elements, order)
-        && let Err(error) = tokio::task::block_in_place(|| revival::bootstrap(context, order, seed))
+        && let Err(error) = quorate_budget::aside(|| revival::bootstrap(context, order, seed))
     {
         return elements.set_status(
             entry,
@@ -300,7 +300,7 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
     let (transaction_settings, existed) = (context.transaction_settings, order.created);
     let witness = order.witnesses().contains(&order.element);
     let open = move || Element::open(&directory, set, clock, memory, transaction_settings, existed, witness);
-    let opened = tokio::task::spawn_blocking(open).await;
+    let opened = quorate_platform::spawn_blocking(open).await;
     let failed = if creating { Status::CreateFailed } else { Status::LoadFailed };
     let element = match opened {
         Ok(Ok(element)) => element,
@@ -338,7 +338,7 @@ async fn wait_for_seed(
     copy: Arc<Element>,
     is_forgetful: bool,
 ) {
-    let has = tokio::task::block_in_place(|| revival::recollection(&elements.context, order, &copy, is_forgetful));
+    let has = quorate_budget::aside(|| revival::recollection(&elements.context, order, &copy, is_forgetful));
     let why = match is_forgetful {
         true => "its machine crashed or lost power at durability 0, so it may have lost commits",
         false => "all replica sets are rolling back to the last epoch",

@@ -3,7 +3,6 @@
 //! The bounds are interpolated between the keys at both ends, as this instance's element has them. They only guide the
 //! read-ahead: the scan still returns every part, in key order.
 
-use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::LazyLock;
 
@@ -15,8 +14,7 @@ use quorate_txn::traits::LocalReads;
 const PART_PAGES_MIN: u128 = 3;
 
 /// One more than there are cores, since the parts are uneven.
-static PARTS_MAX: LazyLock<u128> =
-    LazyLock::new(|| 1 + std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(7) as u128);
+static PARTS_MAX: LazyLock<u128> = LazyLock::new(|| 1 + quorate_platform::cores().min(7) as u128);
 
 /// The ascending keys at which to divide the rest of `range`, from `position` on.
 pub(super) fn split_points(element: &dyn LocalReads, range: &Range<Bytes>, position: &[u8]) -> Vec<Bytes> {
