@@ -245,7 +245,9 @@ impl DatabaseView<'_> {
                 copies.map(|seen| self.model.instances[&seen.element.instance].full_name()).collect();
             let hosts: String = hosts.iter().map(|host| format!(" -evict {host}")).collect();
             let only: String = gone.iter().map(|set| format!(" -only {}", set.number)).collect();
-            format!("dbDistribute {name}{hosts}{only} -apply")
+            // A recovery ends only when every remaining set has a majority.
+            let revival = if revivable.is_empty() { String::new() } else { format!(" -nowait, then dbRevive {name}") };
+            format!("dbDistribute {name}{hosts}{only} -apply{revival}")
         } else if self.model.needs_insisting(self.database)
             || (!revivable.is_empty() && !self.model.can_go_back_to_epoch(self.database))
         {
