@@ -30,6 +30,9 @@ const LIFE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(
 /// An instance that does not react within this time is asked last.
 const PROMPT: Duration = Duration::from_millis(400);
 
+/// The error number of an instance that belongs to no grid.
+const NO_GRID: u32 = 1;
+
 /// Why a command did not succeed.
 #[derive(Debug, Error)]
 pub enum Failure {
@@ -208,7 +211,7 @@ impl Grid {
         let (mut reasons, mut first_stale) = (Vec::new(), None);
         let mut advice = None;
         // The advice of somebody who answered counts more.
-        let (mut elsewhere, mut unwelcome) = (None, None);
+        let (mut elsewhere, mut unwelcome, mut no_grid) = (None, None, None);
         let mut queue: VecDeque<_> = self.addresses.iter().map(|address| (address, false)).collect();
         while let Some((address, put_off)) = queue.pop_front() {
             // Before anything is sent, so that a change can still go elsewhere.
@@ -268,6 +271,8 @@ impl Grid {
                     reasons.push(format!("  {address}: {}", refused.text));
                     advice = Some(refused.hint);
                 }
+                // A rebuilt instance says so until it has joined, although the others have a grid.
+                (_, true, _) if refused.number == NO_GRID => no_grid = Some(refused),
                 (_, false, _) if is_foreign(&cause(&status, &refused.text)) => {
                     reasons.push(format!("  {address}: {FOREIGN}"));
                 }
@@ -293,6 +298,9 @@ impl Grid {
                  PGPASSWORD"
                 .to_owned();
             return Err(Failure::Refused(Refused { number: 0, text, hint }));
+        }
+        if let Some(refused) = no_grid.filter(|_| advice.is_none()) {
+            return Err(Failure::Refused(refused));
         }
         Err(Failure::Unreachable { answered: advice.is_some(), advice: advice.or(elsewhere), reasons })
     }

@@ -191,6 +191,15 @@ fn without_a_majority_the_last_state_is_marked_stale() {
 }
 
 #[test]
+fn an_instance_without_a_grid_does_not_hide_the_grid_at_the_next_address() {
+    let (empty, grid) = (Grid::waiting(), Grid::open());
+    for command in ["dbStatus database1", "dbClose database1"] {
+        let ended = crate::support::run(&format!("--at {},{} {command}", empty.at, grid.at));
+        assert_eq!(ended.code, 0, "{ended:?}");
+    }
+}
+
+#[test]
 fn json_has_everything() {
     let grid = Grid::open();
     let json: serde_json::Value = serde_json::from_str(&grid.run("--json dbStatus database1").out).expect("JSON");
