@@ -1,8 +1,9 @@
-//! Delays elections that would not help, because the leader is only short of CPU time.
+//! Delays elections that would not help: the leader is only short of CPU time, or the candidate could not lead.
 //!
-//! openraft's election timeout is fixed, so the delay holds back its pre-votes. Two signs cause one: leaders keep being
-//! replaced for silence, or this instance has itself just stalled, and so could not have heard them. The delay is
-//! bounded, and never applies to a transfer or to a leader whose process has ended. Safety does not depend on it.
+//! openraft's election timeout is fixed, so the delay holds back its pre-votes. Three signs cause one: leaders keep
+//! being replaced for silence; this instance has itself just stalled, and so could not have heard them; or its host
+//! loses large packets, so that it could win but not replicate. The delay is bounded, and never applies to a transfer or
+//! to a leader whose process has ended. Safety does not depend on it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ const STALLS_STARVED: usize = 3;
 const STEP: u32 = 2;
 const AFTER_STALL: u32 = 3;
 const DELAY_MAX: u32 = 4;
+/// In election timeouts.
+const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
 /// In election timeouts. Above the four in which a leader without a quorum falls silent and sends again.
 const SERIES_GAP: u32 = 6;
 
@@ -103,8 +106,12 @@ impl ElectionBackoff {
         state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL)
     }
 
-    /// Whether an election that has been due since `due` may begin.
-    pub(crate) fn allows(&self, due: Instant) -> bool {
+    /// Whether an election that has been due since `due` may begin. An impaired instance waits longer than any
+    /// other, so that the others have two attempts first.
+    pub(crate) fn allows(&self, due: Instant, is_impaired: bool) -> bool {
+        if is_impaired {
+            return due.elapsed() >= self.timeout * DELAY_IMPAIRED;
+        }
         let state = self.current();
         let steps = u32::try_from(state.episodes.len().saturating_sub(EPISODES_TOLERATED)).unwrap_or(DELAY_MAX);
         let has_stalled = self.has_stalled(&state);
@@ -123,7 +130,7 @@ mod tests {
     /// In election timeouts.
     async fn delay(backoff: &ElectionBackoff) -> u32 {
         let (due, mut timeouts) = (Instant::now(), 0);
-        while !backoff.allows(due) {
+        while !backoff.allows(due, false) {
             sleep(TIMEOUT).await;
             timeouts += 1;
         }
@@ -154,8 +161,17 @@ mod tests {
         let due = Instant::now();
         for is_allowed in [false, true] {
             advance(2 * TIMEOUT).await;
-            assert_eq!(backoff.allows(due), is_allowed);
+            assert_eq!(backoff.allows(due, false), is_allowed);
         }
         assert!(backoff.is_starved());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_impaired_instance_stands_after_all_others_but_stands_in_the_end() {
+        let (backoff, due) = (ElectionBackoff::new(TIMEOUT), Instant::now());
+        advance(DELAY_MAX * TIMEOUT).await;
+        assert!(backoff.allows(due, false) && !backoff.allows(due, true));
+        advance((DELAY_IMPAIRED - DELAY_MAX) * TIMEOUT).await;
+        assert!(backoff.allows(due, true));
     }
 }

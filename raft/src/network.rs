@@ -374,8 +374,13 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         // openraft tries again after its next timeout.
-        let backoff = &self.network.backoff;
-        if self.network.witnessed.election_due(backoff.series_gap()).is_some_and(|due| !backoff.allows(due)) {
+        let (backoff, is_impaired) = (&self.network.backoff, self.network.peers.is_impaired());
+        if self
+            .network
+            .witnessed
+            .election_due(backoff.series_gap())
+            .is_some_and(|due| !backoff.allows(due, is_impaired))
+        {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the election is delayed"))));
         }
         self.ask_for_vote(service::PRE_VOTE, &request).await

@@ -21,6 +21,8 @@ pub(crate) const SERVICE: u8 = 49;
 /// How long that answer is waited for, and how long a successor.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
+/// A host that loses large packets has most likely a stalled bulk connection, and its groups stand still meanwhile.
+const IMPAIRED_ANSWER_MAX: Duration = Duration::from_millis(200);
 
 /// Whether this instance should be handed anything.
 #[derive(Default)]
@@ -79,7 +81,8 @@ impl Group {
         let (Some(instance), Some(state)) = (instance, self.inner.machine.export_leader_state().await) else { return };
         let message = address(self.id(), successor, &state);
         let call = self.inner.host.peers().call(instance, Class::Bulk, service::LEADER_STATE, message);
-        if !matches!(tokio::time::timeout(ANSWER_MAX, call).await, Ok(Ok(_))) {
+        let limit = if self.inner.host.peers().is_impaired() { IMPAIRED_ANSWER_MAX } else { ANSWER_MAX };
+        if !matches!(tokio::time::timeout(limit, call).await, Ok(Ok(_))) {
             tracing::info!(group = %self.id(), to = successor, "the next leader did not confirm that it has the locks");
         }
     }
