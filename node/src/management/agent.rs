@@ -160,6 +160,9 @@ pub struct Report {
     /// A write of its log or of its orders has been waiting for [`DISK_MAX`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
+    /// Every recent write of its log was slow.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disk_slow: bool,
     /// The instances with which it loses large packets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lossy_peers: Vec<InstanceNumber>,
@@ -341,6 +344,7 @@ impl Agent {
             certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.notes()).collect(),
             moved_to: self.seat.unrecorded_move(),
             disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
+            is_disk_slow: self.seat.surroundings.raft.log().is_disk_slow(),
             lossy_peers: Vec::from_iter(self.peers.lossy()),
             is_starved: self.seat.surroundings.raft.is_starved(),
             supervisor: self.supervisor.clone(),

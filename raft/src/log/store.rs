@@ -186,6 +186,7 @@ impl LogStore {
     /// Removes everything of a group that was destroyed, durably. Its elements must not run any more. Blocks for the time of a write.
     pub fn remove_group(&self, id: GroupId) -> Result<(), io::Error> {
         self.groups.lock().remove(&id);
+        tracing::trace!(group = id.as_u64(), "group removed");
         // What the group left in the writer's queue must not be written behind the removal: another element of the group may come.
         self.writer.drain()?;
         let start = id.as_u64().to_be_bytes().to_vec();
@@ -284,6 +285,11 @@ impl LogStore {
         self.writer.writing_for()
     }
 
+    /// Whether every synced write of the last few seconds was slow.
+    pub fn is_disk_slow(&self) -> bool {
+        self.writer.is_disk_slow()
+    }
+
     /// Bytes appended to the log of all groups since it was opened.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
@@ -296,6 +302,8 @@ impl LogStore {
             Some(bytes) => Some(codec::from_bytes::<VoteForm>(&bytes, "vote").map_err(named)?),
             None => None,
         };
+        let (term, leader, committed) = vote.map_or((0, 0, false), |vote| (vote.term, vote.leader, vote.committed));
+        tracing::trace!(group = id.as_u64(), term, leader, committed, "vote loaded");
         let purged: Option<RaftLogId> = match self.db.get(key(id, KIND_PURGED)).map_err(fail)? {
             Some(bytes) => Some(codec::from_bytes::<LogIdForm>(&bytes, "purged log id").map_err(named)?.into()),
             None => None,

@@ -25,6 +25,12 @@ use crate::types::GroupId;
 /// Most bytes in one write, so that nobody waits behind an endless batch.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 
+/// A synced write is slow if it takes this long, plus a microsecond for each [`SLOW_BYTES_PER_MICROSECOND`].
+const SLOW_WRITE: Duration = Duration::from_millis(100);
+const SLOW_BYTES_PER_MICROSECOND: usize = 20;
+/// The disk is slow after so many slow writes in a row, which have taken so long together.
+const SLOW_DISK: (u32, Duration) = (3, Duration::from_secs(2));
+
 /// Called once, after the fsync that covers the operation, with its result.
 pub(super) type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
@@ -77,6 +83,8 @@ struct Progress {
     relaxed: Mutex<BTreeSet<GroupId>>,
     /// When the write began that is under way.
     writing_since: Mutex<Option<Instant>>,
+    /// The number and the total time of the slow synced writes since the last fast one.
+    slow_writes: Mutex<(u32, Duration)>,
     /// A key and its value that wait for the next write.
     rider: Mutex<Option<(&'static [u8], Bytes)>>,
 }
@@ -125,6 +133,11 @@ impl Writer {
 
     pub(super) fn writing_for(&self) -> Option<Duration> {
         self.progress.writing_since.lock().map(|since| since.elapsed())
+    }
+
+    pub(super) fn is_disk_slow(&self) -> bool {
+        let (count, time) = *self.progress.slow_writes.lock();
+        count >= SLOW_DISK.0 && time >= SLOW_DISK.1
     }
 
     /// Has a key put with the next write that is synced, whenever that is, in place of one that still waits.
@@ -262,13 +275,17 @@ impl Batches {
         }
         // Also before the write, which could extend a truncated file past its old length and so hide the gap.
         self.check_wal();
-        self.room.make_for(batch.size_in_bytes(), syncs, self.db.path());
+        let bytes = batch.size_in_bytes();
+        self.room.make_for(bytes, syncs, self.db.path());
         if let Err(error) = self.db.write_opt(batch, if syncs { &self.synced } else { &self.unsynced }) {
             crate::fatal(&format!("could not write the log: {error}"));
         }
         self.check_wal();
-        *self.progress.writing_since.lock() = None;
+        let time = self.progress.writing_since.lock().take().map(|since| since.elapsed()).unwrap_or_default();
         if syncs {
+            let is_slow = time >= SLOW_WRITE + Duration::from_micros((bytes / SLOW_BYTES_PER_MICROSECOND) as u64);
+            let mut slow = self.progress.slow_writes.lock();
+            *slow = if is_slow { (slow.0.saturating_add(1), slow.1 + time) } else { Default::default() };
             self.progress.syncs.fetch_add(1, Ordering::Relaxed);
             self.progress.synced.store(self.db.latest_sequence_number(), Ordering::Relaxed);
         }

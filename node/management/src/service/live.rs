@@ -30,6 +30,8 @@ pub struct LiveView {
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
     /// Instances that answer, and say that their disk does not.
     pub hanging_disks: BTreeSet<InstanceNumber>,
+    /// Instances whose every recent log write was slow.
+    pub slow_disks: BTreeSet<InstanceNumber>,
     /// Pairs of instances between which large packets are lost, the lower number first.
     pub lossy_links: BTreeSet<(InstanceNumber, InstanceNumber)>,
     /// Instances that keep stalling for longer than the election timeout.

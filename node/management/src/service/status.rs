@@ -36,6 +36,12 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
             name(other)
         ));
     }
+    for instance in live.slow_disks.difference(&live.hanging_disks) {
+        warnings.push(format!(
+            "The disk of {} takes over 100 ms for every fsync. Check the device, and what else uses it",
+            name(instance)
+        ));
+    }
     for instance in &live.starved {
         warnings.push(format!(
             "{} keeps stalling for longer than the election timeout. Give it more CPU time, or check for swapping",

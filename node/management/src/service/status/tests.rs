@@ -367,6 +367,24 @@ fn a_database_is_not_healthy_while_a_disk_hangs() {
 }
 
 #[test]
+fn a_slow_disk_is_a_warning_that_names_its_instance() {
+    let live = LiveView { slow_disks: [2].into(), ..live(&a1_open()) };
+    let warnings = grid_display(&a1_open(), &live).unwrap().warnings;
+    assert!(warnings.iter().any(|text| text.starts_with("The disk of host2.instance1 takes over")), "{warnings:?}");
+}
+
+#[test]
+fn an_eviction_is_not_advised_to_wait_for_a_set_that_must_be_revived() {
+    let mut model = loaded(4, 3, Some(4));
+    model.level = quorate_levels::NEWEST_LEVEL;
+    let first = &model.databases.values().next().unwrap().sets[0];
+    let hosts = Vec::from_iter(model.copies(first).map(|copy| copy.instance));
+    hosts.into_iter().for_each(|instance| instance_down(&mut model, instance));
+    let steps = seen(&model).next_steps;
+    assert!(steps.iter().any(|step| step.ends_with(" -apply -nowait, then dbRevive demo")), "{steps:?}");
+}
+
+#[test]
 fn a_single_manager_and_an_unfinished_upgrade_are_warnings() {
     let mut model = crate::testing::grid(3, 3);
     let mut live = LiveView { levels: [(1, 1), (2, 1)].into(), ..LiveView::default() };
