@@ -626,7 +626,7 @@ async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, s
             window.begin(commands.iter().map(Bytes::len).sum(), began);
             match raft.write(Batch { commands }).with_leader(leader).responder(responder).await {
                 Ok(()) => under_way.push(async move {
-                    deliver(completed.await.ok(), replies);
+                    deliver(completed.await.ok(), term, replies);
                     began
                 }),
                 Err(error) => tracing::warn!(%error, "Raft is not accepting writes"),
@@ -650,9 +650,11 @@ async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, s
 }
 
 /// Hands out replies; whoever gets none finds its sender dropped, which means unknown.
-fn deliver(result: Option<ClientWriteResult<Types>>, replies: Vec<oneshot::Sender<Bytes>>) {
+fn deliver(result: Option<ClientWriteResult<Types>>, term: u64, replies: Vec<oneshot::Sender<Bytes>>) {
     match result {
         Some(Ok(response)) => {
+            let applied_in = response.log_id.committed_leader_id().term;
+            assert_eq!(applied_in, term, "a command is applied only in the term in which it was validated");
             assert_eq!(response.data.0.len(), replies.len(), "one reply a command");
             for (reply, bytes) in replies.into_iter().zip(response.data.0) {
                 debug_assert_ne!(bytes, NOT_TAKEN, "machines reply with something");

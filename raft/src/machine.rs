@@ -123,6 +123,7 @@ impl Adapter {
         for (entry, responder) in some.drain(..) {
             let term = entry.log_id.committed_leader_id().term;
             let index = entry.log_id.index;
+            assert!(self.applied.is_none_or(|last| last.index + 1 == index), "entries are applied once and in order");
             let commands = match entry.payload {
                 EntryPayload::Normal(batch) if !self.machine.is_witness() => batch.commands,
                 EntryPayload::Normal(_) | EntryPayload::Blank => Vec::new(),

@@ -26,7 +26,7 @@ use quorate_levels::Feature;
 use super::command::{Command, Reply};
 use super::refusal::Refused;
 use super::validation::require;
-use crate::model::{Grid, Model};
+use crate::model::{Grid, Model, Next};
 
 impl Model {
     /// Applies a command of the management group's log.
@@ -34,7 +34,7 @@ impl Model {
     /// # Errors
     /// When the command is refused; the model is unchanged then.
     pub fn apply(&mut self, command: &Command) -> Result<Reply, Refused> {
-        let at = command.at_ms();
+        let (at, before) = (command.at_ms(), self.next.clone());
         if self.grid.is_none() && !matches!(command, Command::CreateGrid { .. } | Command::BeginEra { .. }) {
             return Err(Refused::NoGrid);
         }
@@ -101,7 +101,13 @@ impl Model {
             Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
             Command::BeginEra { model, .. } => Ok(self.begin_era(model)),
         }?;
-        if cfg!(test) {
+        let Next { instance, database, element } = self.next;
+        assert!(
+            instance >= before.instance && database >= before.database && element >= before.element,
+            "numbers are never reused"
+        );
+        // Too slow for every command of a large grid.
+        if cfg!(test) || quorate_platform::is_simulated() {
             self.check();
         }
         Ok(reply)
