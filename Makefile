@@ -31,10 +31,10 @@
 #   make bench-vectors  the CPU time of an exact vector search, beside pgvector             (ARGS="--dimensions 768 …")
 #   make bench-round-trips  round trips per statement, with a delay between instances       (ARGS="--rtt 40 …")
 #   make torture  every fault of quorate-torture for ten minutes: four hours                (TIME=1m ARGS="--instances 5 …")
-#   make simulate  the simulations of transactions with many seeds: 10 to 20 minutes   (RUNS=40000 FIRST=1)
+#   make simulate  many seeds of transactions, then of the whole grid: about an hour        (RUNS=40000 SEEDS=1000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
 #   make package  a Debian package, a tar archive for any x86-64 Linux since glibc 2.28, and an image, in dist/
-#   make build    the programs quorate, quorate-admin and quorate-torture
+#   make build    the programs quorate, quorate-admin, quorate-torture and quorate-simulate
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -116,11 +116,12 @@ torture: build
 	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
 
 RUNS ?= 40000
+SEEDS ?= 1000
 FIRST ?= 1
 .PHONY: simulate
-simulate:
-	@scripts/install-prerequisites build
+simulate: build
 	QUORATE_RUNS=$(RUNS) QUORATE_FIRST=$(FIRST) cargo test $(CARGO_SCOPE) --lib -- sim::random_grids sim::moves::nothing
+	"$(BIN)/quorate-simulate" sweep --first $(FIRST) --seeds $(SEEDS)
 
 .PHONY: soak
 soak: build

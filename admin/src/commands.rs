@@ -13,7 +13,7 @@ mod secure;
 mod supervision;
 mod topology;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
@@ -67,6 +67,20 @@ pub async fn run(cli: &Cli) -> Exit {
             failure.exit()
         }
     }
+}
+
+tokio::task_local! {
+    static CAPTURED: RefCell<String>;
+}
+
+/// Like [`run`], but returns the output and the errors instead of printing them.
+pub async fn run_captured(cli: &Cli) -> (Exit, String) {
+    CAPTURED.scope(RefCell::default(), async { (run(cli).await, CAPTURED.with(RefCell::take)) }).await
+}
+
+/// Adds text to the output of [`run_captured`]. Returns false outside it.
+fn capture(text: &str) -> bool {
+    CAPTURED.try_with(|captured| captured.borrow_mut().push_str(text)).is_ok()
 }
 
 /// `dbStatus` as one JSON document: what is recorded, and what the instances said if they were asked, one of each per database.
@@ -549,7 +563,9 @@ impl Session {
 
 /// Writes a line to standard error. Nothing depends on whether somebody reads it, so a closed pipe ends no command.
 fn note(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    if !capture(&format!("{line}\n")) {
+        let _ = writeln!(std::io::stderr(), "{line}");
+    }
 }
 
 fn note_progress(state: &str) {
@@ -558,6 +574,9 @@ fn note_progress(state: &str) {
 
 /// Writes to standard output.
 fn show(text: &str) -> Result<(), Failure> {
+    if capture(text) {
+        return Ok(());
+    }
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| match error.kind() {
         std::io::ErrorKind::BrokenPipe => Failure::Unread,

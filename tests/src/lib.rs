@@ -5,7 +5,7 @@
 //! - [`proxy`] is the network between them, with links to cut and slow down
 //! - [`namespaces`] are hosts with addresses of their own
 //! - [`sql`] is a careful SQL client; [`admin`] runs `quorate-admin`
-//! - [`history`] records what clients did, [`check`] judges it
+//! - [`check`] judges what clients did
 //! - [`postgres`] is a PostgreSQL server to compare with, [`random_query`] thinks of what to ask both
 //! - [`s3`] is a place for backups that can be made to misbehave
 //! - [`released`] unpacks released programs, to meet today's
@@ -16,7 +16,6 @@
 pub mod admin;
 pub mod check;
 pub mod grid;
-pub mod history;
 pub mod instance;
 pub mod namespaces;
 pub mod postgres;

@@ -85,6 +85,12 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-shell", &["quorate-password", "quorate-tls"], "the prompt is a PostgreSQL client like any other"),
     ("quorate-migrate", &["quorate-replication", "quorate-shell"], "a migration is a client of both databases"),
     ("quorate-torture", &["quorate-platform", "quorate-proto"], "the rig shares no logic with what it judges"),
+    ("quorate-simulator", &["quorate-platform"], "the simulated machines know nothing of what runs on them"),
+    (
+        "quorate-simulate",
+        &["quorate-admin", "quorate-node", "quorate-proto", "quorate-simulator", "quorate-torture", "quorate-txn"],
+        "the simulation runs whole instances, and reaches them as clients and operators do",
+    ),
     ("quorate-export", &[], "it is a SQL client like any other"),
     (
         "quorate-admin",
@@ -314,6 +320,24 @@ fn modules_use_only_the_layers_below_them() {
     }
     assert!(uses > 100, "the sources are read wrongly: {uses} uses");
     refuse(offences, "modules in a cycle can only be understood together: move what both need down (see lib.rs)");
+}
+
+#[test]
+fn server_code_reaches_sockets_and_threads_through_the_platform() {
+    let folders = ["raft/src", "node/src/instance", "node/src/management", "node/backup/src", "node/data/src"];
+    let folders = folders.into_iter().chain(["node/management/src", "node/txn/src", "sql/src", "sql/gateway/src"]);
+    let folders = Vec::from_iter(folders.map(|folder| root().join(folder)));
+    let calls = ["task::spawn_blocking", "block_in_place(", "TcpStream", "TcpListener", "thread::spawn", "tokio::fs"];
+    let mut offences = Vec::new();
+    for (path, text) in rust_files() {
+        let is_test = path.iter().any(|part| part == "tests" || part == "tests.rs");
+        if folders.iter().any(|folder| path.starts_with(folder)) && !is_test {
+            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+            let found = calls.iter().filter(|call| code.contains(**call));
+            offences.extend(found.map(|call| format!("{}: {call}", path.display())));
+        }
+    }
+    refuse(offences, "the simulation runs on one thread and has no real sockets: use quorate_platform");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! A location is recorded and shown, so it holds no secrets: credentials come from the environment of the process.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
 use object_store::path::Path;
 use url::Url;
 
@@ -29,6 +32,11 @@ const OPTIONS: [&str; 7] = [
 /// A transfer may take this long, plus the time that its size needs at [`BYTES_PER_SECOND_MIN`].
 const TRANSFER_TIME: Duration = Duration::from_secs(30);
 const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
+
+thread_local! {
+    /// The directories that the instances of a simulation share.
+    static SIMULATED: RefCell<BTreeMap<PathBuf, Arc<InMemory>>> = RefCell::default();
+}
 
 /// Where objects are.
 pub(crate) struct Location {
@@ -87,6 +95,12 @@ impl Location {
 
     fn directory(path: PathBuf) -> Result<Location, Error> {
         check_directory(&path)?;
+        if quorate_platform::is_simulated() {
+            // The library reads and writes files on other threads.
+            let (store, root) =
+                (SIMULATED.with_borrow_mut(|all| all.entry(path).or_default().clone()), Path::default());
+            return Ok(Location { store, transfers: None, is_sorted: false, root, files: None, directory: None });
+        }
         let files = Arc::new(LocalFileSystem::new_with_prefix(&path)?);
         let (store, root) = (files.clone(), Path::default());
         Ok(Location { store, transfers: None, is_sorted: false, root, files: Some(files), directory: Some(path) })

@@ -1,4 +1,6 @@
 //! One group's log as openraft sees it, over the shared store.
+//!
+//! The simulation checks Raft's safety properties against the trace events of this module and of the store.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -298,6 +300,10 @@ impl RaftLogReader<Types> for GroupLog {
     }
 }
 
+fn term_of(id: &RaftLogId) -> u64 {
+    id.committed_leader_id().term
+}
+
 impl RaftLogStorage<Types> for GroupLog {
     type LogReader = Self;
 
@@ -322,10 +328,16 @@ impl RaftLogStorage<Types> for GroupLog {
         if let Some(until) = kept_until {
             tokio::time::sleep_until(until).await;
         }
-        self.write(vec![(vote_key(self.id), codec::to_bytes(&form))], Vec::new()).await
+        self.write(vec![(vote_key(self.id), codec::to_bytes(&form))], Vec::new()).await?;
+        let VoteForm { term, leader, committed } = form;
+        tracing::trace!(group = self.id.as_u64(), term, leader, committed, "vote saved");
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), io::Error> {
+        if let Some(id) = &committed {
+            tracing::trace!(group = self.id.as_u64(), index = id.index, term = term_of(id), "entry committed");
+        }
         self.state.tail.lock().committed = committed;
         Ok(())
     }
@@ -364,11 +376,19 @@ impl RaftLogStorage<Types> for GroupLog {
                 puts.push((committed_key(self.id), codec::to_bytes(&LogIdForm::from(&committed))));
                 tail.bytes_since_committed = 0;
             }
-            for (entry, size) in kept {
+            for ((entry, size), (_, form)) in kept.into_iter().zip(&puts) {
                 match &tail.last {
                     Some(last) => assert_eq!(entry.log_id.index, last.index + 1, "entries are appended without holes"),
                     None => tail.first = entry.log_id.index,
                 }
+                tracing::trace!(
+                    group = self.id.as_u64(),
+                    index = entry.log_id.index,
+                    term = term_of(&entry.log_id),
+                    previous_term = tail.last.as_ref().map_or(0, term_of),
+                    checksum = u64::from(crc32c::crc32c(form)),
+                    "entry appended"
+                );
                 tail.last = Some(entry.log_id);
                 tail.bytes += size;
                 tail.entries.push_back((entry, size));
@@ -398,6 +418,8 @@ impl RaftLogStorage<Types> for GroupLog {
             if keep_to > last {
                 return Ok(());
             }
+            assert!(tail.committed <= last_log_id, "a committed entry is never truncated");
+            tracing::trace!(group = self.id.as_u64(), from = keep_to, to = last, "entries truncated");
             while tail.entries.back().is_some_and(|(e, _)| e.log_id.index >= keep_to) {
                 let (_, size) = tail.entries.pop_back().expect("the back was just looked at");
                 tail.bytes -= size;

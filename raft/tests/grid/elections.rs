@@ -1,101 +1,109 @@
 //! Leadership: who has it, who proves it, who only believes it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_raft::peers::Class;
 use quorate_raft::{GroupId, Member, RaftTimes};
+use quorate_simulator::Host;
 
-use crate::support::{APPEND, Grid, Mode, PATIENCE, PROBE, SET, TRANSFER, VOTE, command, element, eventually, until};
+use crate::support::{
+    APPEND, Grid, Mode, PATIENCE, PROBE, SET, TRANSFER, VOTE, command, element, eventually, simulate, until,
+};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
-    for mode in [Mode::Frozen, Mode::Cut] {
-        let grid = Grid::with_sets(1).await;
-        grid.propose(SET, 1).await;
-        let (old, term) = grid.leader(SET).await;
-        let group = grid.group(old, SET);
-        grid.isolate(old, mode);
-        let blind = group.propose(term, command(2, b""));
-        let (new, new_term) = grid.leader_but(SET, Some(old)).await;
-        assert!(new != old && new_term > term);
-        assert_eq!(group.term(), Some(term), "it still believes that it leads");
-        assert!(!group.prove(term).await, "but nobody confirms it");
-        assert!(grid.group(new, SET).prove(new_term).await);
-        let third = grid.group(6 - old - new, SET);
-        assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
-        assert!(!grid.group(new, SET).prove(term).await, "nor does a proof hold for another term");
-        // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
-        grid.isolate(old, Mode::Open);
-        until("it hears of its successor", || group.term().is_none()).await;
-        let ended = tokio::time::timeout(PATIENCE, blind).await.expect("the blind proposal ends");
-        assert!(ended.is_err());
-        let applied = grid.agreed(SET).await;
-        assert!(!applied.contains(&2));
-        assert_eq!(grid.ledger(old, SET).leaderships(), [term, 0], "{mode:?}");
-        grid.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_whose_process_has_ended_is_succeeded_without_waiting_for_its_silence() {
-    // Silence would not lead to an election before twice this time has passed.
-    let patience = Duration::from_secs(4);
-    let patient =
-        RaftTimes { heartbeat: Duration::from_millis(60), election_min: patience, election_max: patience * 5 / 4 };
-    let mut grid = Grid::with_sets_and_times(3, patient).await;
-    grid.connect_directly();
-    let sets: Vec<GroupId> = (1..=3).map(|set| GroupId { database: 1, set }).collect();
-    for set in &sets {
-        grid.propose(*set, 1).await;
-    }
-    let (ended, _) = grid.leader(sets[0]).await;
-    for set in &sets {
-        grid.agreed(*set).await;
-        for instance in 1..=3 {
-            let group = grid.group(instance, *set);
-            until("it knows its leader", || group.leader_hint().is_some()).await;
+#[test]
+fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
+    simulate(async || {
+        for mode in [Mode::Frozen, Mode::Cut] {
+            let grid = Grid::with_sets(1).await;
+            grid.propose(SET, 1).await;
+            let (old, term) = grid.leader(SET).await;
+            let group = grid.group(old, SET);
+            grid.isolate(old, mode);
+            let blind = group.propose(term, command(2, b""));
+            let (new, new_term) = grid.leader_but(SET, Some(old)).await;
+            assert!(new != old && new_term > term);
+            assert_eq!(group.term(), Some(term), "it still believes that it leads");
+            assert!(!group.prove(term).await, "but nobody confirms it");
+            assert!(grid.group(new, SET).prove(new_term).await);
+            let third = grid.group(6 - old - new, SET);
+            assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
+            assert!(!grid.group(new, SET).prove(term).await, "nor does a proof hold for another term");
+            // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
+            grid.isolate(old, Mode::Open);
+            until("it hears of its successor", || group.term().is_none()).await;
+            let ended = tokio::time::timeout(PATIENCE, blind).await.expect("the blind proposal ends");
+            assert!(ended.is_err());
+            let applied = grid.agreed(SET).await;
+            assert!(!applied.contains(&2));
+            assert_eq!(grid.ledger(old, SET).leaderships(), [term, 0], "{mode:?}");
+            grid.stop().await;
         }
-    }
-    grid.kill(ended).await;
-    let killed = Instant::now();
-    for set in &sets {
-        let (successor, _) = grid.leader_but(*set, Some(ended)).await;
-        assert_ne!(successor, ended);
-        grid.propose(*set, 2).await;
-    }
-    // Where both of the others tried at the same moment, one tries again.
-    assert!(killed.elapsed() < 2 * patience, "it took {:?}", killed.elapsed());
-    grid.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
-    let mut grid = Grid::start(5).await;
-    for instance in 1..=5 {
-        grid.start_element(instance, SET, element(1, instance)).await;
-    }
-    let members = (1..=5).map(|instance| (element(1, instance), Member { instance })).collect();
-    grid.group(1, SET).initialize(members).await.unwrap();
-    grid.propose(SET, 1).await;
-    let (old, _) = grid.leader(SET).await;
-    let others: Vec<u32> = (1..=5).filter(|instance| *instance != old).collect();
-    // One follower is down, one hears the leader, and two do not, which need the vote of the one that does.
-    grid.kill(others[0]).await;
-    for other in &others[2..] {
-        grid.links[&(old, *other)].set(Mode::Cut);
-        grid.links[&(*other, old)].set(Mode::Cut);
-    }
-    let cut = Instant::now();
-    eventually("a command is applied", async || {
-        let (leader, term) = grid.leader_but(SET, Some(old)).await;
-        let applied = grid.group(leader, SET).propose(term, command(2, b""));
-        tokio::time::timeout(Duration::from_secs(1), applied).await.ok()?.ok()
-    })
-    .await;
-    assert!(cut.elapsed() < Duration::from_secs(15), "{:?} without a leader", cut.elapsed());
-    grid.stop().await;
+#[test]
+fn a_leader_whose_process_has_ended_is_succeeded_without_waiting_for_its_silence() {
+    simulate(async || {
+        // Silence would not lead to an election before twice this time has passed.
+        let patience = Duration::from_secs(4);
+        let patient =
+            RaftTimes { heartbeat: Duration::from_millis(60), election_min: patience, election_max: patience * 5 / 4 };
+        let mut grid = Grid::with_sets_and_times(3, patient).await;
+        grid.connect_directly();
+        let sets: Vec<GroupId> = (1..=3).map(|set| GroupId { database: 1, set }).collect();
+        for set in &sets {
+            grid.propose(*set, 1).await;
+        }
+        let (ended, _) = grid.leader(sets[0]).await;
+        for set in &sets {
+            grid.agreed(*set).await;
+            for instance in 1..=3 {
+                let group = grid.group(instance, *set);
+                until("it knows its leader", || group.leader_hint().is_some()).await;
+            }
+        }
+        grid.kill(ended).await;
+        let killed = Instant::now();
+        for set in &sets {
+            let (successor, _) = grid.leader_but(*set, Some(ended)).await;
+            assert_ne!(successor, ended);
+            grid.propose(*set, 2).await;
+        }
+        // Where both of the others tried at the same moment, one tries again.
+        assert!(killed.elapsed() < 2 * patience, "it took {:?}", killed.elapsed());
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
+    simulate(async || {
+        let mut grid = Grid::start(5).await;
+        for instance in 1..=5 {
+            grid.start_element(instance, SET, element(1, instance)).await;
+        }
+        let members = (1..=5).map(|instance| (element(1, instance), Member { instance })).collect();
+        grid.group(1, SET).initialize(members).await.unwrap();
+        grid.propose(SET, 1).await;
+        let (old, _) = grid.leader(SET).await;
+        let others: Vec<u32> = (1..=5).filter(|instance| *instance != old).collect();
+        // One follower is down, one hears the leader, and two do not, which need the vote of the one that does.
+        grid.kill(others[0]).await;
+        for other in &others[2..] {
+            grid.links[&(old, *other)].set(Mode::Cut);
+            grid.links[&(*other, old)].set(Mode::Cut);
+        }
+        let cut = Instant::now();
+        eventually("a command is applied", async || {
+            let (leader, term) = grid.leader_but(SET, Some(old)).await;
+            let applied = grid.group(leader, SET).propose(term, command(2, b""));
+            tokio::time::timeout(Duration::from_secs(1), applied).await.ok()?.ok()
+        })
+        .await;
+        assert!(cut.elapsed() < Duration::from_secs(15), "{:?} without a leader", cut.elapsed());
+        grid.stop().await;
+    });
 }
 
 /// Nobody can connect to an instance any more, which itself goes on calling the others.
@@ -103,259 +111,282 @@ fn shut_in(grid: &Grid, instance: u32, mode: Mode) {
     grid.links.iter().filter(|((_, to), _)| *to == instance).for_each(|(_, link)| link.set(mode));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_that_nobody_can_call_makes_way() {
-    let grid = Grid::with_sets(1).await;
-    grid.propose(SET, 1).await;
-    let (alone, _) = grid.leader(SET).await;
-    shut_in(&grid, alone, Mode::Cut);
-    let (leader, term) = grid.leader_but(SET, Some(alone)).await;
-    grid.group(leader, SET).propose(term, command(2, b"")).await.unwrap();
-    shut_in(&grid, alone, Mode::Open);
-    assert_eq!(grid.agreed(SET).await[..2], [1, 2]);
-    grid.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_that_nobody_can_call_goes_on_where_nobody_else_could_lead() {
-    let mut grid = Grid::with_sets(1).await;
-    grid.propose(SET, 1).await;
-    let (alone, term) = grid.leader(SET).await;
-    grid.kill(alone % 3 + 1).await;
-    shut_in(&grid, alone, Mode::Cut);
-    let began = Instant::now();
-    let (mut number, mut applied) = (1, 0);
-    // Longer than it takes to make way.
-    while began.elapsed() < Duration::from_secs(6) {
-        number += 1;
-        // Raft takes nothing for a moment when the only other member is slow to answer.
-        applied += u64::from(grid.group(alone, SET).propose(term, command(number, b"")).await.is_ok());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    assert!(applied > number / 2, "{applied} of {number} commands were applied");
-    assert_eq!(grid.group(alone, SET).term(), Some(term));
-    grid.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_handover_that_is_cut_off_leaves_a_leader() {
-    // The request to take over, the votes that its target asks for, and the first that it says as leader.
-    for lost in [TRANSFER, VOTE, APPEND] {
+#[test]
+fn a_leader_that_nobody_can_call_makes_way() {
+    simulate(async || {
         let grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
-        let (old, _) = grid.leader(SET).await;
-        let target = old % 3 + 1;
-        let links = || grid.links.iter().filter(|((from, to), _)| [*from, *to].contains(&target));
-        let carries = |from: u32| if lost == TRANSFER { from == old } else { from == target };
-        links().filter(|((from, _), _)| carries(*from)).for_each(|(_, link)| link.cut_at(lost, 1));
-        // It is refused until the leader has heard from its successor.
-        let hand_over = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
-        eventually("a handover begins", hand_over).await;
-        until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut())).await;
-        grid.isolate(target, Mode::Cut);
-        let cut = Instant::now();
-        // The old leader leads until it is succeeded, but takes nothing any more.
-        eventually("a command is applied", async || {
-            let (leader, term) = grid.leader_but(SET, Some(target)).await;
-            let applied = grid.group(leader, SET).propose(term, command(2, b""));
-            tokio::time::timeout(Duration::from_secs(1), applied).await.ok()?.ok()
-        })
-        .await;
-        assert!(cut.elapsed() < Duration::from_secs(10), "{:?} without a leader after {lost}", cut.elapsed());
-        grid.isolate(target, Mode::Open);
+        let (alone, _) = grid.leader(SET).await;
+        shut_in(&grid, alone, Mode::Cut);
+        let (leader, term) = grid.leader_but(SET, Some(alone)).await;
+        grid.group(leader, SET).propose(term, command(2, b"")).await.unwrap();
+        shut_in(&grid, alone, Mode::Open);
         assert_eq!(grid.agreed(SET).await[..2], [1, 2]);
         grid.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_proofs_share_few_messages() {
-    let grid = Grid::with_sets(3).await;
-    let mut leaders = Vec::new();
-    for set in 1..=3 {
-        let id = GroupId { database: 1, set };
-        grid.move_leader(id, 1).await;
-        leaders.push(grid.group(1, id));
-    }
-    let probes = || grid.links.values().map(|l| l.requests(PROBE)).sum::<u64>();
-    let before = probes();
-    let proofs = (0..3000).map(|n| {
-        let group = leaders[n % 3].clone();
-        let term = group.term().unwrap();
-        tokio::spawn(async move { group.prove(term).await })
     });
-    let proved = join_all(proofs.collect::<Vec<_>>()).await.into_iter().filter(|p| *p.as_ref().unwrap()).count();
-    assert_eq!(proved, 3000);
-    let sent = probes() - before;
-    assert!((1..600).contains(&sent), "{sent} messages for 3000 proofs");
-    grid.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_group_without_a_quorum_does_not_hold_up_the_proofs_of_others() {
-    let mut grid = Grid::start(4).await;
-    let (healthy, halved) = (GroupId { database: 1, set: 1 }, GroupId { database: 1, set: 2 });
-    for (id, instances) in [(healthy, [1, 2]), (halved, [1, 4])] {
-        for instance in instances {
-            grid.start_element(instance, id, element(id.set, instance)).await;
+#[test]
+fn a_leader_that_nobody_can_call_goes_on_where_nobody_else_could_lead() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        grid.propose(SET, 1).await;
+        let (alone, term) = grid.leader(SET).await;
+        grid.kill(alone % 3 + 1).await;
+        shut_in(&grid, alone, Mode::Cut);
+        let began = Instant::now();
+        let (mut number, mut applied) = (1, 0);
+        // Longer than it takes to make way.
+        while began.elapsed() < Duration::from_secs(6) {
+            number += 1;
+            // Raft takes nothing for a moment when the only other member is slow to answer.
+            applied += u64::from(grid.group(alone, SET).propose(term, command(number, b"")).await.is_ok());
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        let members = instances.map(|i| (element(id.set, i), Member { instance: i }));
-        grid.group(1, id).initialize(members.into()).await.unwrap();
-        grid.move_leader(id, 1).await;
-    }
-    grid.isolate(4, Mode::Frozen);
-    let (group, stuck) = (grid.group(1, healthy), grid.group(1, halved));
-    let (term, stuck_term) = (group.term().unwrap(), stuck.term().unwrap());
-    let failing: Vec<_> = (0..20)
-        .map(|_| {
-            let stuck = stuck.clone();
-            tokio::spawn(async move {
-                let mut proved = 0;
-                for _ in 0..3 {
-                    proved += u32::from(stuck.prove(stuck_term).await);
-                }
-                proved
+        assert!(applied > number / 2, "{applied} of {number} commands were applied");
+        assert_eq!(grid.group(alone, SET).term(), Some(term));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_handover_that_is_cut_off_leaves_a_leader() {
+    simulate(async || {
+        // The request to take over, the votes that its target asks for, and the first that it says as leader.
+        for lost in [TRANSFER, VOTE, APPEND] {
+            let grid = Grid::with_sets(1).await;
+            grid.propose(SET, 1).await;
+            let (old, _) = grid.leader(SET).await;
+            let target = old % 3 + 1;
+            let links = || grid.links.iter().filter(|((from, to), _)| [*from, *to].contains(&target));
+            let carries = |from: u32| if lost == TRANSFER { from == old } else { from == target };
+            links().filter(|((from, _), _)| carries(*from)).for_each(|(_, link)| link.cut_at(lost, 1));
+            // It is refused until the leader has heard from its successor.
+            let hand_over = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
+            eventually("a handover begins", hand_over).await;
+            until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
+                .await;
+            grid.isolate(target, Mode::Cut);
+            let cut = Instant::now();
+            // The old leader leads until it is succeeded, but takes nothing any more.
+            eventually("a command is applied", async || {
+                let (leader, term) = grid.leader_but(SET, Some(target)).await;
+                let applied = grid.group(leader, SET).propose(term, command(2, b""));
+                tokio::time::timeout(Duration::from_secs(1), applied).await.ok()?.ok()
             })
-        })
-        .collect();
-    let mut fast = 0;
-    while !failing.iter().all(|f| f.is_finished()) {
-        let began = std::time::Instant::now();
-        assert!(group.prove(term).await);
-        fast += u32::from(began.elapsed() < Duration::from_millis(250));
-    }
-    assert!(fast > 20, "only {fast} proofs went through meanwhile");
-    for proved in join_all(failing).await {
-        assert_eq!(proved.unwrap(), 0);
-    }
-    grid.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn leadership_moves_on_request() {
-    let grid = Grid::with_sets(1).await;
-    let mut number = 0;
-    for round in 0..4 {
-        let (old, term) = grid.leader(SET).await;
-        let target = old % 3 + 1;
-        assert!(grid.move_leader(SET, target).await > term);
-        until("the other one knows", || grid.group(old, SET).term().is_none()).await;
-        let known = || *grid.group(old, SET).watch_leader().borrow() == Some(element(1, target));
-        until(&format!("round {round}: it knows its successor"), known).await;
-        for instance in 1..=3 {
-            let hint = || grid.group(instance, SET).leader_hint() == Some((element(1, target), target));
-            until("everybody is told", hint).await;
+            .await;
+            assert!(cut.elapsed() < Duration::from_secs(10), "{:?} without a leader after {lost}", cut.elapsed());
+            grid.isolate(target, Mode::Open);
+            assert_eq!(grid.agreed(SET).await[..2], [1, 2]);
+            grid.stop().await;
         }
-        number += 1;
-        grid.propose(SET, number).await;
-    }
-    let applied = grid.agreed(SET).await;
-    assert_eq!(applied[..4], [1, 2, 3, 4]);
-    grid.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn leadership_is_not_given_to_whoever_cannot_take_it() {
-    let mut grid = Grid::with_sets(1).await;
-    let (leader, term) = grid.leader(SET).await;
-    let (away, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    let group = grid.group(leader, SET);
-    let refused = async |to| group.transfer_leader(to).await.unwrap_err().to_string();
-    assert!(refused(77).await.contains("is not a voter"));
-    let follower = grid.group(other, SET).transfer_leader(element(1, away)).await.unwrap_err();
-    assert!(follower.to_string().contains("does not lead"), "{follower}");
-    group.transfer_leader(element(1, leader)).await.expect("it leads already");
-    grid.kill(away).await;
-    until("its end is noticed", || grid.running(leader).peers.unreachable(away) == Some(true)).await;
-    assert!(refused(element(1, away)).await.contains("does not answer"));
-    assert_eq!(grid.leader(SET).await, (leader, term), "nothing of this disturbed it");
-    grid.propose(SET, 1).await;
-    drop(group);
-    grid.stop().await;
+#[test]
+fn many_proofs_share_few_messages() {
+    simulate(async || {
+        let grid = Grid::with_sets(3).await;
+        let mut leaders = Vec::new();
+        for set in 1..=3 {
+            let id = GroupId { database: 1, set };
+            grid.move_leader(id, 1).await;
+            leaders.push(grid.group(1, id));
+        }
+        let probes = || grid.links.values().map(|l| l.requests(PROBE)).sum::<u64>();
+        let before = probes();
+        let proofs = (0..3000).map(|n| {
+            let group = leaders[n % 3].clone();
+            let term = group.term().unwrap();
+            tokio::spawn(async move { group.prove(term).await })
+        });
+        let proved = join_all(proofs.collect::<Vec<_>>()).await.into_iter().filter(|p| *p.as_ref().unwrap()).count();
+        assert_eq!(proved, 3000);
+        let sent = probes() - before;
+        assert!((1..600).contains(&sent), "{sent} messages for 3000 proofs");
+        grid.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn leadership_is_not_given_to_a_retiring_instance_that_is_slow_to_say_so() {
-    let grid = Grid::with_sets(1).await;
-    grid.agreed(SET).await;
-    (1..=3).for_each(|instance| grid.running(instance).raft.retire());
-    let hand_over = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
-    let leader = eventually("the successor says that it retires", async || {
-        let (leader, _) = grid.leader(SET).await;
-        hand_over(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
-    })
-    .await;
-    grid.links[&(leader, leader % 3 + 1)].set(Mode::Frozen);
-    hand_over(leader).await.unwrap_err();
-    grid.stop().await;
+#[test]
+fn a_group_without_a_quorum_does_not_hold_up_the_proofs_of_others() {
+    simulate(async || {
+        let mut grid = Grid::start(4).await;
+        let (healthy, halved) = (GroupId { database: 1, set: 1 }, GroupId { database: 1, set: 2 });
+        for (id, instances) in [(healthy, [1, 2]), (halved, [1, 4])] {
+            for instance in instances {
+                grid.start_element(instance, id, element(id.set, instance)).await;
+            }
+            let members = instances.map(|i| (element(id.set, i), Member { instance: i }));
+            grid.group(1, id).initialize(members.into()).await.unwrap();
+            grid.move_leader(id, 1).await;
+        }
+        grid.isolate(4, Mode::Frozen);
+        let (group, stuck) = (grid.group(1, healthy), grid.group(1, halved));
+        let (term, stuck_term) = (group.term().unwrap(), stuck.term().unwrap());
+        let failing: Vec<_> = (0..20)
+            .map(|_| {
+                let stuck = stuck.clone();
+                tokio::spawn(async move {
+                    let mut proved = 0;
+                    for _ in 0..3 {
+                        proved += u32::from(stuck.prove(stuck_term).await);
+                    }
+                    proved
+                })
+            })
+            .collect();
+        let mut fast = 0;
+        while !failing.iter().all(|f| f.is_finished()) {
+            let began = std::time::Instant::now();
+            assert!(group.prove(term).await);
+            fast += u32::from(began.elapsed() < Duration::from_millis(250));
+        }
+        assert!(fast > 20, "only {fast} proofs went through meanwhile");
+        for proved in join_all(failing).await {
+            assert_eq!(proved.unwrap(), 0);
+        }
+        grid.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_restarted_leader_does_not_lead_in_its_old_term() {
-    // Alone it is always elected again; among three it may be, and is looked at from its first moment.
-    let mut grid = Grid::start(1).await;
-    grid.start_element(1, SET, 5).await.initialize([(5, Member { instance: 1 })].into()).await.unwrap();
-    let mut last = 0;
-    for round in 0..3 {
-        let (_, term) = grid.leader(SET).await;
-        assert!(term > last, "round {round}: term {term} after {last}");
-        assert_eq!(grid.ledger(1, SET).leaderships().first(), Some(&term), "it was never told of an older one");
-        grid.propose(SET, round).await;
-        last = term;
-        grid.kill(1).await;
-        grid.restart(1, &[(SET, 5)]).await;
-        let group = grid.group(1, SET);
-        assert!(group.term().is_none_or(|term| term > last));
-        assert!(!group.prove(last).await, "what was led in that term died with its leader");
-        assert!(group.propose(last, command(100 + round, b"")).await.is_err());
-    }
-    let applied = grid.agreed(SET).await;
-    assert_eq!(applied[..3], [0, 1, 2]);
-    grid.stop().await;
-
-    let mut grid = Grid::with_sets(1).await;
-    let (leader, term) = grid.leader(SET).await;
-    grid.kill(leader).await;
-    grid.restart(leader, &[(SET, element(1, leader))]).await;
-    let group = grid.group(leader, SET);
-    assert!(!group.prove(term).await);
-    let (_, next) = grid.leader(SET).await;
-    assert!(next > term);
-    assert!(!grid.ledger(leader, SET).leaderships().contains(&term));
-    grid.stop().await;
+#[test]
+fn leadership_moves_on_request() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        let mut number = 0;
+        for round in 0..4 {
+            let (old, term) = grid.leader(SET).await;
+            let target = old % 3 + 1;
+            assert!(grid.move_leader(SET, target).await > term);
+            until("the other one knows", || grid.group(old, SET).term().is_none()).await;
+            let known = || *grid.group(old, SET).watch_leader().borrow() == Some(element(1, target));
+            until(&format!("round {round}: it knows its successor"), known).await;
+            for instance in 1..=3 {
+                let hint = || grid.group(instance, SET).leader_hint() == Some((element(1, target), target));
+                until("everybody is told", hint).await;
+            }
+            number += 1;
+            grid.propose(SET, number).await;
+        }
+        let applied = grid.agreed(SET).await;
+        assert_eq!(applied[..4], [1, 2, 3, 4]);
+        grid.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_is_told_before_it_applies_anything_of_its_term() {
-    let grid = Grid::with_sets(1).await;
-    let (leader, term) = grid.leader(SET).await;
-    assert_eq!(grid.ledger(leader, SET).leaderships(), [term]);
-    for instance in (1..=3).filter(|i| *i != leader) {
-        assert!(grid.ledger(instance, SET).leaderships().is_empty());
-        assert_eq!(grid.group(instance, SET).term(), None);
-        assert!(!grid.group(instance, SET).prove(term).await, "a follower proves nothing");
-    }
-    let group = grid.group(leader, SET);
-    group.shut_down().await;
-    assert_eq!(grid.ledger(leader, SET).leaderships(), [term, 0], "told when it ends, too");
-    assert!(!group.prove(term).await);
-    grid.stop().await;
+#[test]
+fn leadership_is_not_given_to_whoever_cannot_take_it() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        let (leader, term) = grid.leader(SET).await;
+        let (away, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let group = grid.group(leader, SET);
+        let refused = async |to| group.transfer_leader(to).await.unwrap_err().to_string();
+        assert!(refused(77).await.contains("is not a voter"));
+        let follower = grid.group(other, SET).transfer_leader(element(1, away)).await.unwrap_err();
+        assert!(follower.to_string().contains("does not lead"), "{follower}");
+        group.transfer_leader(element(1, leader)).await.expect("it leads already");
+        grid.kill(away).await;
+        until("its end is noticed", || grid.running(leader).peers.unreachable(away) == Some(true)).await;
+        assert!(refused(element(1, away)).await.contains("does not answer"));
+        assert_eq!(grid.leader(SET).await, (leader, term), "nothing of this disturbed it");
+        grid.propose(SET, 1).await;
+        drop(group);
+        grid.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_follower_that_was_cut_off_disturbs_nobody_when_it_comes_back() {
-    let grid = Grid::with_sets(1).await;
-    let (leader, term) = grid.leader(SET).await;
-    let away = leader % 3 + 1;
-    grid.isolate(away, Mode::Cut);
-    grid.propose(SET, 1).await;
-    // Long enough to have tried several elections, none of which may raise a term that would depose the leader.
-    let began = tokio::time::Instant::now();
-    eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
-    grid.isolate(away, Mode::Open);
-    until("it catches up", || grid.ledger(away, SET).contains(1)).await;
-    assert_eq!(grid.leader(SET).await, (leader, term));
-    grid.stop().await;
+#[test]
+fn leadership_is_not_given_to_a_retiring_instance_that_is_slow_to_say_so() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        grid.agreed(SET).await;
+        (1..=3).for_each(|instance| grid.running(instance).raft.retire());
+        let hand_over = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
+        let leader = eventually("the successor says that it retires", async || {
+            let (leader, _) = grid.leader(SET).await;
+            hand_over(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
+        })
+        .await;
+        grid.links[&(leader, leader % 3 + 1)].set(Mode::Frozen);
+        hand_over(leader).await.unwrap_err();
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_restarted_leader_does_not_lead_in_its_old_term() {
+    simulate(async || {
+        // Alone it is always elected again; among three it may be, and is looked at from its first moment.
+        let mut grid = Grid::start(1).await;
+        grid.start_element(1, SET, 5).await.initialize([(5, Member { instance: 1 })].into()).await.unwrap();
+        let mut last = 0;
+        for round in 0..3 {
+            let (_, term) = grid.leader(SET).await;
+            assert!(term > last, "round {round}: term {term} after {last}");
+            assert_eq!(grid.ledger(1, SET).leaderships().first(), Some(&term), "it was never told of an older one");
+            grid.propose(SET, round).await;
+            last = term;
+            grid.kill(1).await;
+            grid.restart(1, &[(SET, 5)]).await;
+            let group = grid.group(1, SET);
+            assert!(group.term().is_none_or(|term| term > last));
+            assert!(!group.prove(last).await, "what was led in that term died with its leader");
+            assert!(group.propose(last, command(100 + round, b"")).await.is_err());
+        }
+        let applied = grid.agreed(SET).await;
+        assert_eq!(applied[..3], [0, 1, 2]);
+        grid.stop().await;
+
+        let mut grid = Grid::with_sets(1).await;
+        let (leader, term) = grid.leader(SET).await;
+        grid.kill(leader).await;
+        grid.restart(leader, &[(SET, element(1, leader))]).await;
+        let group = grid.group(leader, SET);
+        assert!(!group.prove(term).await);
+        let (_, next) = grid.leader(SET).await;
+        assert!(next > term);
+        assert!(!grid.ledger(leader, SET).leaderships().contains(&term));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_leader_is_told_before_it_applies_anything_of_its_term() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        let (leader, term) = grid.leader(SET).await;
+        assert_eq!(grid.ledger(leader, SET).leaderships(), [term]);
+        for instance in (1..=3).filter(|i| *i != leader) {
+            assert!(grid.ledger(instance, SET).leaderships().is_empty());
+            assert_eq!(grid.group(instance, SET).term(), None);
+            assert!(!grid.group(instance, SET).prove(term).await, "a follower proves nothing");
+        }
+        let group = grid.group(leader, SET);
+        group.shut_down().await;
+        assert_eq!(grid.ledger(leader, SET).leaderships(), [term, 0], "told when it ends, too");
+        assert!(!group.prove(term).await);
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_follower_that_was_cut_off_disturbs_nobody_when_it_comes_back() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        let (leader, term) = grid.leader(SET).await;
+        let away = leader % 3 + 1;
+        grid.isolate(away, Mode::Cut);
+        grid.propose(SET, 1).await;
+        // Long enough to have tried several elections, none of which may raise a term that would depose the leader.
+        let began = tokio::time::Instant::now();
+        eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
+        grid.isolate(away, Mode::Open);
+        until("it catches up", || grid.ledger(away, SET).contains(1)).await;
+        assert_eq!(grid.leader(SET).await, (leader, term));
+        grid.stop().await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -375,47 +406,42 @@ async fn bulk_traffic_does_not_depose_a_leader() {
     grid.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[allow(clippy::disallowed_methods, reason = "a slow disk holds up the thread that writes")]
-async fn a_leader_takes_proposals_although_every_fsync_outlasts_its_lease() {
-    static FSYNC_MS: AtomicU64 = AtomicU64::new(0);
-    let mut grid = Grid::with_sets(1).await;
-    grid.propose(SET, 0).await;
-    grid.agreed(SET).await;
-    grid.before_sync = Some(|| std::thread::sleep(Duration::from_millis(FSYNC_MS.load(Ordering::Relaxed))));
-    for instance in 1..=3 {
-        grid.kill(instance).await;
-        grid.restart(instance, &[(SET, element(1, instance))]).await;
-    }
-    grid.agreed(SET).await;
-    let (leader, term) = grid.leader(SET).await;
-    FSYNC_MS.store(1200, Ordering::Relaxed);
-    let group = grid.group(leader, SET);
-    let propose = async |number: u64| {
-        tokio::time::sleep(Duration::from_millis(100 * number)).await;
-        group.propose(term, command(number, b"")).await
-    };
-    let answers = join_all((1..=30).map(propose)).await;
-    FSYNC_MS.store(0, Ordering::Relaxed);
-    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
-    grid.stop().await;
+#[test]
+fn a_leader_takes_proposals_although_every_fsync_outlasts_its_lease() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        grid.propose(SET, 0).await;
+        grid.agreed(SET).await;
+        let (leader, term) = grid.leader(SET).await;
+        Host::DRIVER.change(|host| host.disk_latency = 1200..=1200);
+        let group = grid.group(leader, SET);
+        let propose = async |number: u64| {
+            tokio::time::sleep(Duration::from_millis(100 * number)).await;
+            group.propose(term, command(number, b"")).await
+        };
+        let answers = join_all((1..=30).map(propose)).await;
+        Host::DRIVER.change(|host| host.disk_latency = 0..=0);
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        grid.stop().await;
+    });
 }
 
 /// openraft sends a follower no further heartbeat while one is open, and the connection itself stays alive.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn heartbeats_go_on_after_one_has_got_no_answer() {
-    let grid = Grid::with_sets(1).await;
-    grid.agreed(SET).await;
-    let (leader, term) = grid.leader(SET).await;
-    let link = &grid.links[&(leader, leader % 3 + 1)];
-    let heartbeats = async || {
-        let before = link.requests(APPEND);
-        // A busy machine may cause an election, after which this link carries none.
-        let is_deposed = || grid.group(leader, SET).term() != Some(term);
-        until("heartbeats are sent", || link.requests(APPEND) >= before + 4 || is_deposed()).await;
-    };
-    heartbeats().await;
-    link.lose_next_answer(APPEND);
-    heartbeats().await;
-    grid.stop().await;
+#[test]
+fn heartbeats_go_on_after_one_has_got_no_answer() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        grid.agreed(SET).await;
+        let (leader, term) = grid.leader(SET).await;
+        let link = &grid.links[&(leader, leader % 3 + 1)];
+        let heartbeats = async || {
+            let before = link.requests(APPEND);
+            until("heartbeats are sent", || link.requests(APPEND) >= before + 4).await;
+        };
+        heartbeats().await;
+        link.lose_next_answer(APPEND);
+        heartbeats().await;
+        assert_eq!(grid.leader(SET).await, (leader, term));
+        grid.stop().await;
+    });
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_raft::Member;
 use tokio::task::JoinSet;
 
-use crate::support::{Grid, Mode, SET, command, element, eventually, until};
+use crate::support::{Grid, Mode, SET, command, element, eventually, simulate, until};
 
 /// Three elements, whose readers ask all the time whether they are current, and check it.
 struct Leased {
@@ -61,58 +61,66 @@ impl Leased {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nothing_is_committed_without_a_holder_while_its_lease_lasts() {
-    let leased = Leased::start().await;
-    for mode in [Mode::Frozen, Mode::Cut, Mode::Frozen] {
-        let follower = leased.grid.leader(SET).await.0 % 3 + 1;
-        leased.until_current(follower).await;
-        leased.grid.isolate(follower, mode);
-        leased.write_without(follower).await;
-        leased.grid.isolate(follower, Mode::Open);
-    }
-    leased.stop().await;
+#[test]
+fn nothing_is_committed_without_a_holder_while_its_lease_lasts() {
+    simulate(async || {
+        let leased = Leased::start().await;
+        for mode in [Mode::Frozen, Mode::Cut, Mode::Frozen] {
+            let follower = leased.grid.leader(SET).await.0 % 3 + 1;
+            leased.until_current(follower).await;
+            leased.grid.isolate(follower, mode);
+            leased.write_without(follower).await;
+            leased.grid.isolate(follower, Mode::Open);
+        }
+        leased.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn no_successor_is_elected_while_a_lease_lasts() {
-    let leased = Leased::start().await;
-    for _ in 0..3 {
+#[test]
+fn no_successor_is_elected_while_a_lease_lasts() {
+    simulate(async || {
+        let leased = Leased::start().await;
+        for _ in 0..3 {
+            let leader = leased.grid.leader(SET).await.0;
+            let (holder, successor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+            leased.until_current(holder).await;
+            // A handover needs no silence.
+            leased.grid.isolate(holder, Mode::Frozen);
+            leased.grid.move_leader(SET, successor).await;
+            leased.write_without(holder).await;
+            leased.grid.isolate(holder, Mode::Open);
+        }
         let leader = leased.grid.leader(SET).await.0;
-        let (holder, successor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-        leased.until_current(holder).await;
-        // A handover needs no silence.
-        leased.grid.isolate(holder, Mode::Frozen);
-        leased.grid.move_leader(SET, successor).await;
-        leased.write_without(holder).await;
-        leased.grid.isolate(holder, Mode::Open);
-    }
-    let leader = leased.grid.leader(SET).await.0;
-    leased.until_current(leader).await;
-    leased.grid.isolate(leader, Mode::Frozen);
-    leased.write_without(leader).await;
-    leased.stop().await;
+        leased.until_current(leader).await;
+        leased.grid.isolate(leader, Mode::Frozen);
+        leased.write_without(leader).await;
+        leased.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn who_is_no_voter_any_more_is_not_current() {
-    let leased = Leased::start().await;
-    leased.grid.move_leader(SET, 1).await;
-    leased.until_current(2).await;
-    let alone = BTreeMap::from([(element(1, 1), Member { instance: 1 })]);
-    eventually("one is left", async || leased.grid.group(1, SET).approach(&alone, true).await.ok()?.then_some(()))
-        .await;
-    leased.write_without(2).await;
-    leased.until_current(1).await;
-    leased.stop().await;
+#[test]
+fn who_is_no_voter_any_more_is_not_current() {
+    simulate(async || {
+        let leased = Leased::start().await;
+        leased.grid.move_leader(SET, 1).await;
+        leased.until_current(2).await;
+        let alone = BTreeMap::from([(element(1, 1), Member { instance: 1 })]);
+        eventually("one is left", async || leased.grid.group(1, SET).approach(&alone, true).await.ok()?.then_some(()))
+            .await;
+        leased.write_without(2).await;
+        leased.until_current(1).await;
+        leased.stop().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn without_the_option_nobody_is_current() {
-    let grid = Grid::with_sets(1).await;
-    for number in 1..20 {
-        grid.propose(SET, number).await;
-        assert!((1..=3).all(|instance| !grid.group(instance, SET).is_current()));
-    }
-    grid.stop().await;
+#[test]
+fn without_the_option_nobody_is_current() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        for number in 1..20 {
+            grid.propose(SET, number).await;
+            assert!((1..=3).all(|instance| !grid.group(instance, SET).is_current()));
+        }
+        grid.stop().await;
+    });
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use crate::history::Outcome;
+use quorate_torture::history::Outcome;
 
 /// Ids by the outcome of their insertion.
 #[derive(Debug, Default)]

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::history::Outcome;
 use quorate_tests::proxy::Link;
 use quorate_tests::sql::Failure;
 use quorate_tests::wait::{Stalls, eventually};
+use quorate_torture::history::Outcome;
 
 const ROWS: i64 = 30;
 /// In-doubt patience is 500 ms, a failover less than 2 s.

@@ -9,13 +9,9 @@ use std::time::{Duration, Instant};
 use quorate_tests::check::acknowledged::Acknowledged;
 use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::history::{Outcome, Recorder};
 use quorate_tests::sql::{Failure, Gateways, Session};
 use quorate_tests::wait::{Stalls, eventually};
-use quorate_torture::check::Anomalies;
-use quorate_torture::check::register::{self, Register};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use quorate_torture::history::Outcome;
 use tokio::task::JoinSet;
 
 const ACCOUNTS: i64 = 60;
@@ -180,117 +176,5 @@ async fn t39_d05_a_lost_leader_stalls_sessions_elsewhere_for_less_than_two_secon
         noted.check(&found).unwrap();
     }
     grid.leaders_spread().await;
-    grid.finish().await;
-}
-
-/// Reads, writes and compares-and-sets random keys, and records what happened.
-async fn registers(
-    mut session: Session,
-    keys: i64,
-    client: i64,
-    recorder: Arc<Recorder<(i64, Register)>>,
-    stop: Arc<AtomicBool>,
-    seed: u64,
-) {
-    let mut random = StdRng::seed_from_u64(seed);
-    let mut number = 0;
-    while !stop.load(Ordering::Relaxed) {
-        number += 1;
-        let (key, value) = (random.random_range(1..=keys), client << 32 | number);
-        let begin = recorder.now();
-        let read = format!("SELECT v FROM register WHERE id = {key}");
-        match random.random_range(0..10) {
-            0..5 => {
-                if let Ok(rows) = session.rows(&read).await {
-                    let seen = rows[0][0].as_ref().map(|text| text.parse().unwrap());
-                    recorder.record(begin, (key, Register::Read(seen)), Outcome::Ok);
-                }
-            }
-            5..8 => {
-                let written = session.batch(&format!("UPDATE register SET v = {value} WHERE id = {key}")).await;
-                recorder.record(begin, (key, Register::Write(value)), outcome(&written));
-            }
-            _ => {
-                let Ok(rows) = session.rows(&read).await else { continue };
-                let Some(old) = rows[0][0].as_ref().map(|text| text.parse::<i64>().unwrap()) else {
-                    continue;
-                };
-                let begin = recorder.now();
-                let set = format!("UPDATE register SET v = {value} WHERE id = {key} AND v = {old}");
-                let done = match session.client().await {
-                    Ok(client) => client.execute(set.as_str(), &[]).await.map_err(|error| Failure::of(&error, true)),
-                    Err(failure) => Err(failure),
-                };
-                let (hit, outcome) = (matches!(done, Ok(1)), outcome(&done));
-                recorder.record(begin, (key, Register::CompareAndSet(old, value, hit)), outcome);
-            }
-        }
-        // Short histories of many keys are judged fast; a pause keeps them short without making the race rarer.
-        tokio::time::sleep(Duration::from_millis(random.random_range(0..4))).await;
-    }
-}
-
-fn outcome<T>(result: &Result<T, Failure>) -> Outcome {
-    match result {
-        Ok(_) => Outcome::Ok,
-        Err(Failure::Refused(..)) => Outcome::Refused,
-        Err(Failure::Unknown(_)) => Outcome::Unknown,
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn single_rows_stay_strictly_serializable_under_kills_and_pauses() {
-    const KEYS: i64 = 20;
-    let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
-    let gateways = grid.gateways();
-    let mut session = gateways.session(0);
-    session.batch("CREATE TABLE register (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
-    session
-        .batch(&format!("INSERT INTO register SELECT i, NULL FROM generate_series(1, {KEYS}) AS g(i)"))
-        .await
-        .unwrap();
-    let (recorder, stop) = (Arc::<Recorder<(i64, Register)>>::default(), Arc::<AtomicBool>::default());
-    let mut clients = JoinSet::new();
-    for client in 0..6 {
-        clients.spawn(registers(
-            gateways.session(client as usize),
-            KEYS,
-            client,
-            recorder.clone(),
-            stop.clone(),
-            100 + client as u64,
-        ));
-    }
-    // A fault that follows at once on another meets clients that are still waiting, and shows nothing.
-    let progress = async || {
-        let wanted = recorder.count(Outcome::Ok) + 150;
-        eventually(&format!("{wanted} operations"), SETTLE, async || {
-            anyhow::ensure!(recorder.count(Outcome::Ok) >= wanted, "{}", recorder.count(Outcome::Ok));
-            Ok(())
-        })
-        .await;
-    };
-    progress().await;
-    for round in 0..3_u32 {
-        let victim = grid.leader(round % 3 + 1).await;
-        // A paused leader wakes up believing that it still leads: its answers must not be stale.
-        grid.instance(victim).signal("STOP");
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        grid.instance(victim).signal("CONT");
-        progress().await;
-        let victim = grid.leader((round + 1) % 3 + 1).await;
-        grid.kill(victim);
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        grid.restart(victim);
-        grid.settled().await;
-        progress().await;
-    }
-    stop.store(true, Ordering::Relaxed);
-    clients.join_all().await;
-    let history = recorder.take();
-    let mut found = Anomalies::default();
-    register::check(&history, &mut found);
-    let shown: Vec<_> = found.0.iter().flat_map(|anomaly| &anomaly.operations).map(|at| &history[*at]).collect();
-    assert!(found.0.is_empty(), "{found:?}: {shown:#?}");
     grid.finish().await;
 }

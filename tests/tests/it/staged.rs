@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::history::Outcome;
 use quorate_tests::sql::Failure;
 use quorate_tests::wait::eventually;
+use quorate_torture::history::Outcome;
 
 const ROWS: i64 = 30_000;
 

@@ -52,18 +52,6 @@ fn nothing_is_found_in_quorate() {
 }
 
 #[test]
-fn nothing_is_found_in_reads_by_lease() {
-    let line = "--read-lease --time 12s --fault-time 2s --seed 1 --faults partition,freeze,kill --workloads register";
-    assert!(run(line, &[], &[0]).starts_with("No anomaly found"));
-}
-
-#[test]
-fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() {
-    let said = run("--time 7s --fault-time 1s --seed 1 --faults kill,partition --workloads audit", &[], &[0]);
-    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
-}
-
-#[test]
 #[ignore = "slow: make test-long runs it"]
 fn weaker_levels_let_a_redistribution_pass_a_stream_of_migrations() {
     let faults = "--time 4s --fault-time 2s --seed 1 --faults redistribute";

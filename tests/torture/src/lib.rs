@@ -12,7 +12,7 @@ pub mod edn;
 pub mod grid;
 pub mod history;
 pub mod nemesis;
-mod placement;
+pub mod placement;
 pub mod report;
 pub mod run;
 pub mod verdict;

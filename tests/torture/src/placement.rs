@@ -19,7 +19,7 @@ const CLAUSES: [&str; 3] = ["DISTRIBUTE BY HASH", "DISTRIBUTE BY DEFAULT", "DUPL
 
 /// The values of `--placement`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Placement {
+pub enum Placement {
     /// Spread over all replica sets
     Hash,
     /// Whole in one replica set
@@ -30,7 +30,7 @@ pub(crate) enum Placement {
 
 impl Placement {
     /// Sets the database's option, before the tables are created.
-    pub(crate) async fn prepare(self, stage: &Stage) -> Result<(), Failure> {
+    pub async fn prepare(self, stage: &Stage) -> Result<(), Failure> {
         if self == Placement::Hash {
             return Ok(());
         }
@@ -39,7 +39,7 @@ impl Placement {
     }
 
     /// Moves random tables until it is dropped, if they are to move.
-    pub(crate) async fn keep_moving(self, stage: &Stage) {
+    pub async fn keep_moving(self, stage: &Stage) {
         if self != Placement::Moving {
             return;
         }

@@ -11,11 +11,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_platform::Listener;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{Identity, Peers};
 use quorate_raft::{ElementId, Group, GroupId, GroupOptions, InstanceId, Member, RaftHost, RaftTimes};
 use tempfile::TempDir;
-use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -41,6 +41,11 @@ pub fn times() -> RaftTimes {
         election_min: Duration::from_millis(500),
         election_max: Duration::from_millis(1000),
     }
+}
+
+/// Runs a test in simulated time, over simulated sockets. `QUORATE_SEED` chooses another schedule.
+pub fn simulate<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send) {
+    quorate_simulator::run(std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap()), test);
 }
 
 /// Waits until `look` finds something.
@@ -88,8 +93,6 @@ pub struct Grid {
     pub hosts: Vec<Host>,
     /// By caller and called.
     pub links: BTreeMap<(InstanceId, InstanceId), Proxy>,
-    /// For the logs of hosts that are started from now on.
-    pub before_sync: Option<fn()>,
     times: RaftTimes,
     leases: bool,
     _directory: TempDir,
@@ -116,8 +119,7 @@ impl Grid {
             log: Weak::new(),
         };
         let hosts: Vec<Host> = (1..=hosts).map(host).collect();
-        let mut grid =
-            Self { id: Uuid::new_v4(), hosts, links, before_sync: None, times, leases, _directory: directory };
+        let mut grid = Self { id: Uuid::new_v4(), hosts, links, times, leases, _directory: directory };
         for instance in 1..=grid.hosts.len() as u32 {
             grid.start_host(instance).await;
         }
@@ -185,12 +187,12 @@ impl Grid {
     }
 
     pub async fn start_host(&mut self, instance: InstanceId) {
-        let (links, before_sync, leases) = (&self.links, self.before_sync, self.leases);
+        let (links, leases) = (&self.links, self.leases);
         let host = &mut self.hosts[instance as usize - 1];
         assert!(host.running.is_none());
         host.incarnation += 1;
         std::fs::create_dir_all(&host.directory).unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = Listener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let peers = Peers::new(Identity { grid: self.id, instance, incarnation: host.incarnation });
         for ((from, to), link) in links {
@@ -207,7 +209,7 @@ impl Grid {
             if host.log.strong_count() > 0 {
                 return None;
             }
-            match LogStore::open(&path, LogOptions { before_sync, leases, ..LogOptions::default() }) {
+            match LogStore::open(&path, LogOptions { leases, ..LogOptions::default() }) {
                 Err(error) if error.to_string().contains("lock hold by current process") => None,
                 opened => Some(opened.unwrap()),
             }

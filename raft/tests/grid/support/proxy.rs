@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use quorate_platform::{Listener, Socket};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
 
 /// What a proxy does with its connections.
@@ -49,7 +48,7 @@ impl Drop for Proxy {
 
 impl Proxy {
     pub async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = Listener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let shared = Arc::new(Shared {
             target: Mutex::new(None),
@@ -98,7 +97,7 @@ impl Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+async fn accept(listener: Listener, shared: Arc<Shared>) {
     while let Ok((caller, _)) = listener.accept().await {
         let target = *shared.target.lock();
         let Some(target) = target else { continue };
@@ -107,12 +106,11 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
         }
         let shared = shared.clone();
         tokio::spawn(async move {
-            let Ok(called) = TcpStream::connect(target).await else { return };
+            let Ok(called) = Socket::connect(target.to_string()).await else { return };
             caller.set_nodelay(true).unwrap();
-            called.set_nodelay(true).unwrap();
             shared.connections.fetch_add(1, Ordering::SeqCst);
             shared.open.fetch_add(1, Ordering::SeqCst);
-            let ((from_caller, to_caller), (from_called, to_called)) = (caller.into_split(), called.into_split());
+            let ((from_caller, to_caller), (from_called, to_called)) = (split(caller), split(called));
             let mut mode = shared.mode.subscribe();
             let cut = async move { drop(mode.wait_for(|mode| *mode == Mode::Cut).await) };
             tokio::select! {
@@ -125,7 +123,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, shared: &Shared, counts: bool) {
+async fn forward(mut from: ReadHalf<Socket>, mut to: WriteHalf<Socket>, shared: &Shared, counts: bool) {
     let mut mode = shared.mode.subscribe();
     let mut buffer = vec![0; 64 << 10];
     let mut frames = Frames::default();

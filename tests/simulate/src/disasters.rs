@@ -1,0 +1,199 @@
+//! Failures that lose data. The operator recovers by the commands that `mgmtExamine` and `dbStatus` print, and by the
+//! manual's steps for replacing hosts. The grid must then be healthy, and have lost only what the manual declares.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use clap::ValueEnum;
+use quorate_proto::admin::DatabaseStatus;
+use quorate_simulator::{Crash, Host, now};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use tokio::time::sleep;
+
+use crate::grid::{DATABASE, Grid, MANAGERS, host_name};
+use crate::ledger::{self, Ledger};
+use crate::operator::{COMMAND_MAX, eventually};
+use crate::plan::pick;
+
+/// How long the ledger is written before the failure.
+const WARM_UP: Duration = Duration::from_secs(4);
+/// In a sound grid, every copy and an epoch have a commit within this time.
+const LAG_MAX: Duration = Duration::from_millis(2500);
+/// How long the operator watches a failure before acting.
+const REACTION: Duration = Duration::from_secs(8);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Disaster {
+    /// No data is lost
+    None,
+    /// A replica set loses its majority, and is revived
+    LostMajority,
+    /// A replica set loses all copies, and is evicted
+    LostSet,
+    /// All hosts lose power at durability 0
+    PowerFailure,
+    /// The database is destroyed, and restored from a backup
+    Restore,
+}
+
+impl Disaster {
+    pub(crate) async fn run(self, grid: &Grid, directory: &Path, mut rng: StdRng) -> anyhow::Result<()> {
+        if self == Disaster::None {
+            return Ok(());
+        }
+        let ledger = Ledger::create(grid).await?;
+        match self {
+            Disaster::None => {}
+            Disaster::LostMajority | Disaster::LostSet => lose_hosts(self, grid, &ledger, &mut rng).await?,
+            Disaster::PowerFailure => fail_power(grid, &ledger, &mut rng).await?,
+            Disaster::Restore => restore(grid, &ledger, &directory.join("backups"), &mut rng).await?,
+        }
+        grid.operator.run(&format!("dbVerify {DATABASE}")).await.map(drop)
+    }
+}
+
+/// The hosts of a replica set's copies, without its witness.
+fn copies(grid: &Grid, status: &DatabaseStatus, set: u32) -> Vec<Host> {
+    let elements = || status.elements.iter().filter(|element| element.replica_set == set && !element.witness);
+    grid.members().iter().copied().filter(|host| elements().any(|element| element.host == host_name(*host))).collect()
+}
+
+async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut StdRng) -> anyhow::Result<()> {
+    let status = grid.operator.status().await?;
+    let sets = Vec::from_iter(status.replica_sets.iter().map(|set| copies(grid, &status, set.number)));
+    let is_gone = |set: &Vec<Host>, lost: &[Host]| set.iter().all(|host| lost.contains(host));
+    let mut lost = pick(&sets, rng);
+    // The last replica set cannot be evicted.
+    if disaster == Disaster::LostMajority || sets.iter().all(|set| is_gone(set, &lost)) {
+        let survivor = lost.swap_remove(rng.random_range(0..lost.len()));
+        let others = Vec::from_iter(grid.members().iter().filter(|host| **host != survivor && !lost.contains(host)));
+        lost.extend(others.choose_multiple(rng, 2 - lost.len()).copied());
+    }
+    let failure = async {
+        sleep(WARM_UP).await;
+        tracing::info!(?lost, "hosts are lost");
+        lost.iter().for_each(|host| grid.lose(*host));
+        sleep(REACTION).await;
+    };
+    let complete_until = now() + WARM_UP - LAG_MAX;
+    ledger.write_during(grid, failure).await;
+    let mut required = ledger.acknowledged_before(complete_until);
+    if sets.iter().any(|set| is_gone(set, &lost)) {
+        let survivor = grid.members().iter().find(|host| !lost.contains(host)).context("a host survives")?;
+        let available = ledger::rows(*survivor, Some("SET partial_results = on")).await.unwrap_or_default();
+        required = &required & &available;
+    }
+    follow_advice(grid).await?;
+    replace(grid, &lost).await?;
+    ledger.check(grid, &required, false).await
+}
+
+/// The steps of the manual for hosts that are rebuilt under their old names.
+async fn replace(grid: &Grid, lost: &[Host]) -> anyhow::Result<()> {
+    for host in lost {
+        grid.operator.insist(&format!("instanceReplace {}", host_name(*host))).await?;
+    }
+    grid.operator.insist("modelApply").await?;
+    grid.contacts.borrow_mut().extend(grid.members().iter().filter(|host| !lost.contains(host)));
+    lost.iter().for_each(|host| grid.start(*host));
+    grid.operator.insist("modelApply -wait").await?;
+    for host in lost.iter().filter(|host| host.number() <= MANAGERS) {
+        grid.operator.insist(&format!("mgmtStandbyStart {}", host_name(*host))).await?;
+    }
+    grid.await_health().await
+}
+
+async fn fail_power(grid: &Grid, ledger: &Ledger, rng: &mut StdRng) -> anyhow::Result<()> {
+    grid.operator.insist(&format!("dbDurability {DATABASE} 0")).await?;
+    let complete_until = now() + WARM_UP - LAG_MAX;
+    let failure = async {
+        sleep(WARM_UP).await;
+        for host in grid.members() {
+            sleep(Duration::from_millis(rng.random_range(0..30))).await;
+            host.crash(Crash::PowerCut);
+        }
+        grid.heal()?;
+        sleep(REACTION).await;
+        anyhow::Ok(())
+    };
+    ledger.write_during(grid, failure).await?;
+    follow_advice(grid).await?;
+    grid.await_health().await?;
+    ledger.check(grid, &ledger.acknowledged_before(complete_until), true).await
+}
+
+async fn restore(grid: &Grid, ledger: &Ledger, location: &Path, rng: &mut StdRng) -> anyhow::Result<()> {
+    std::fs::create_dir(location)?;
+    let (operator, location) = (&grid.operator, location.display());
+    let (mut complete_until, backup) = (now(), format!("dbBackup {DATABASE} -to {location} -incremental"));
+    let backups = async {
+        for _ in 0..rng.random_range(1..=3) {
+            sleep(Duration::from_secs(1)).await;
+            complete_until = now();
+            with_kill(grid, rng, async || operator.run(&backup).await.map(drop)).await?;
+        }
+        anyhow::Ok(())
+    };
+    ledger.write_during(grid, backups).await?;
+    operator.insist(&format!("dbUnload {DATABASE} -force -wait")).await?;
+    operator.insist(&format!("dbDestroy {DATABASE} -wait")).await?;
+    with_kill(grid, rng, async || {
+        let (is_done, output) = operator.try_run(&format!("dbRestore {DATABASE} -from {location}")).await?;
+        ensure!(is_done || output.contains("already"), "{output}");
+        operator.run(&format!("dbOpen {DATABASE}")).await.map(drop)
+    })
+    .await?;
+    grid.await_health().await?;
+    ledger.check(grid, &ledger.acknowledged_before(complete_until), true).await
+}
+
+/// Retries `attempt` until it succeeds. One host is killed early on, and restarted.
+async fn with_kill(
+    grid: &Grid,
+    rng: &mut StdRng,
+    attempt: impl AsyncFnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (victim, delay) = (pick(grid.members(), rng), Duration::from_millis(rng.random_range(0..1500)));
+    let kill = async {
+        sleep(delay).await;
+        victim.crash(Crash::Kill);
+        sleep(Duration::from_secs(1)).await;
+        grid.heal()
+    };
+    futures::future::try_join(kill, eventually(COMMAND_MAX, attempt)).await.map(drop)
+}
+
+/// The commands in a line of advice, which may join several with ", then".
+fn commands(line: &str) -> Vec<String> {
+    let Some((_, commands)) = line.split_once("quorate-admin ").filter(|_| !line.contains("check the progress")) else {
+        return Vec::new();
+    };
+    let asks = |command: &str| command.starts_with("dbRevive") || command.contains("-evict");
+    commands.split(", then ").map(|command| format!("{command}{}", if asks(command) { " -yes" } else { "" })).collect()
+}
+
+/// Runs the advised commands until all replica sets serve again.
+async fn follow_advice(grid: &Grid) -> anyhow::Result<()> {
+    let operator = &grid.operator;
+    let follow = async || {
+        let status = operator.status().await;
+        if let Ok(status) = &status
+            && status.open == "open"
+            && matches!(status.health.as_str(), "Normal" | "DatabaseImpeded")
+            && status.replica_sets.iter().all(|set| set.available)
+        {
+            return Ok(());
+        }
+        let question = if status.is_ok() { format!("dbStatus {DATABASE}") } else { "mgmtExamine".to_owned() };
+        let (_, advice) = operator.try_run(&question).await?;
+        let is_step = |line: &&str| line.contains("Next:") || line.trim_start().starts_with("quorate-admin ");
+        for command in advice.lines().filter(is_step).flat_map(commands) {
+            operator.try_run(&command).await?;
+        }
+        anyhow::bail!("{advice}")
+    };
+    eventually(COMMAND_MAX, follow).await.context("the advice does not lead back to health")
+}

@@ -1,0 +1,140 @@
+//! Faults of processes, disks, clocks and links. None of them may lose an acknowledged commit.
+//!
+//! Links to clients and to the operator stay sound, so a host that is cut off still gets requests.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use quorate_simulator::{Crash, Host, Link};
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use crate::grid::Grid;
+use crate::plan::pick;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Fault {
+    Kill,
+    PowerCut,
+    CrashLoop,
+    Freeze,
+    SlowCpu,
+    SlowDisk,
+    HungDisk,
+    LowDisk,
+    Partition,
+    OneWay,
+    Bridge,
+    LargeLoss,
+    PacketLoss,
+    SlowLink,
+    Flap,
+    Reset,
+    Clock,
+    Drift,
+    KillAll,
+    PowerCutAll,
+    Split,
+}
+
+impl Fault {
+    /// Whether the clients of all other hosts must still be served, in a grid with `k` copies.
+    pub(crate) fn spares_others(self, k: usize) -> bool {
+        match self {
+            Fault::KillAll | Fault::PowerCutAll | Fault::Split => false,
+            // A replica set refuses to grow unless the copies with free space are a majority.
+            Fault::LowDisk => k > 2,
+            _ => true,
+        }
+    }
+
+    /// Whether `dbStatus` must name the host once the fault has lasted for a while.
+    pub(crate) fn shows_in_status(self) -> bool {
+        use Fault::*;
+        matches!(self, Kill | PowerCut | Freeze | SlowDisk | HungDisk | LowDisk | Partition | LargeLoss)
+    }
+
+    /// Starts the fault, which lasts until [`Grid::heal`]. One that keeps changing never returns.
+    pub(crate) async fn strike(self, grid: &Grid, victim: Host, mut rng: StdRng) {
+        let rng = &mut rng;
+        let cut = Link { loss: 1.0, rejects: rng.random_ratio(1, 4), ..grid.sound_link() };
+        let directions = pick(&[(true, false), (false, true), (true, true)], rng);
+        let set_links = |link: Link, (incoming, outgoing): (bool, bool)| {
+            tracing::info!(?link, incoming, outgoing, "links change");
+            for other in grid.others(victim) {
+                incoming.then(|| other.set_link(victim, link.clone()));
+                outgoing.then(|| victim.set_link(other, link.clone()));
+            }
+        };
+        match self {
+            Fault::Kill => crash(victim, Crash::Kill, rng),
+            Fault::PowerCut => crash(victim, Crash::PowerCut, rng),
+            Fault::CrashLoop => loop {
+                // A start makes dozens of syncs.
+                victim.crash_in_sync(Some((pick(&[Crash::Kill, Crash::PowerCut], rng), rng.random_range(0..80))));
+                while victim.is_running() {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                tokio::time::sleep(Duration::from_millis(rng.random_range(1..700))).await;
+                grid.restart(victim);
+            },
+            Fault::KillAll => grid.hosts.iter().for_each(|host| crash(*host, Crash::Kill, rng)),
+            Fault::PowerCutAll => grid.hosts.iter().for_each(|host| crash(*host, Crash::PowerCut, rng)),
+            Fault::Freeze => victim.change(|host| host.is_frozen = true),
+            Fault::SlowCpu => victim.change(|host| host.cpu_wait = 0..=pick(&[20, 100, 400, 1500], rng)),
+            Fault::SlowDisk => victim.change(|host| host.disk_latency = 120..=pick(&[200, 800, 1800], rng)),
+            Fault::HungDisk => victim.change(|host| host.is_disk_hung = true),
+            Fault::LowDisk => victim.change(|host| host.free_bytes = 500 << 20),
+            Fault::Partition => set_links(cut, (true, true)),
+            Fault::OneWay => set_links(cut, (directions.0, !directions.0)),
+            Fault::Bridge => {
+                let other = pick(&Vec::from_iter(grid.members().iter().filter(|other| **other != victim)), rng);
+                set_between(victim, *other, &cut);
+            }
+            Fault::Split => {
+                let (near, far): (Vec<Host>, Vec<Host>) = grid.hosts.iter().partition(|_| rng.random());
+                near.iter().for_each(|one| far.iter().for_each(|other| set_between(*one, *other, &cut)));
+            }
+            Fault::LargeLoss => set_links(Link { segment_bytes_max: 1400, ..grid.sound_link() }, directions),
+            Fault::PacketLoss => set_links(Link { loss: pick(&[0.01, 0.05], rng), ..grid.sound_link() }, directions),
+            Fault::SlowLink => {
+                let latency = pick(&[30, 100, 300], rng);
+                set_links(Link { latency: latency / 2..=latency, ..grid.sound_link() }, directions);
+            }
+            Fault::Flap => loop {
+                let links = [cut.clone(), grid.sound_link()];
+                grid.others(victim).for_each(|other| set_between(victim, other, &pick(&links, rng)));
+                tokio::time::sleep(Duration::from_millis(rng.random_range(20..900))).await;
+            },
+            Fault::Reset => loop {
+                let other = pick(&Vec::from_iter(grid.others(victim)), rng);
+                if rng.random() {
+                    victim.reset_connections(other)
+                } else {
+                    other.reset_connections(victim)
+                }
+                tokio::time::sleep(Duration::from_millis(rng.random_range(20..500))).await;
+            },
+            // From a second to a month.
+            Fault::Clock => {
+                victim.change(|host| host.clock_offset = pick(&[1000, 1000, -1000], rng) << rng.random_range(0..22))
+            }
+            // Read leases tolerate 10 % between any two clocks.
+            Fault::Drift => victim.change(|host| host.clock_rate = pick(&[960, 1040], rng)),
+        }
+    }
+}
+
+fn set_between(one: Host, other: Host, link: &Link) {
+    one.set_link(other, link.clone());
+    other.set_link(one, link.clone());
+}
+
+/// Half of the crashes fall between a write and its sync.
+fn crash(host: Host, crash: Crash, rng: &mut StdRng) {
+    if rng.random() && host.is_running() {
+        host.crash_in_sync(Some((crash, rng.random_range(0..5))));
+    } else {
+        host.crash(crash);
+    }
+}

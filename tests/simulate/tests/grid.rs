@@ -1,0 +1,129 @@
+//! The simulation is deterministic, finds each safeguard that is left out, and finds nothing in the grid as it is.
+
+#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
+
+use std::process::Command;
+
+/// The exit code and the output of `quorate-simulate`. The files of a failed run are removed, since its seed repeats it.
+fn simulate(line: &str) -> (Option<i32>, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-simulate"));
+    let output = command.args(line.split_whitespace()).env("TMPDIR", directory.path()).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// The first `seeds` seeds pass with these options.
+fn passes(seeds: u32, options: &str) {
+    let (code, output) = simulate(&format!("sweep --jobs 1 --seeds {seeds} -- {options}"));
+    assert!(code == Some(0) && output.contains(&format!("\n{seeds} seeds passed")), "{output}");
+}
+
+#[test]
+fn a_seed_gives_the_same_trace_in_two_processes_and_another_seed_does_not() {
+    let trace = |seed: u32| {
+        let faults = "power-cut+slow-disk,redistribute+large-loss --fault-time 2s --disaster restore";
+        let (code, output) = simulate(&format!("run {seed} --hosts 3 --workloads join,schema --faults {faults}"));
+        assert_eq!(code, Some(0), "{output}");
+        output.split_once(", trace ").unwrap().1[..16].to_owned()
+    };
+    let first = trace(1);
+    assert_eq!(first, trace(1));
+    assert_ne!(first, trace(2));
+}
+
+#[test]
+fn random_grids_stay_correct_and_recover() {
+    passes(12, "");
+}
+
+#[test]
+fn single_rows_stay_linearizable_under_pauses_and_kills_with_and_without_leases() {
+    for lease in ["off", "on"] {
+        let faults = "--faults freeze,kill,partition+drift --fault-time 2s --disaster none";
+        passes(
+            1,
+            &format!("--hosts 3 -k 3 --model serializable --workloads register --set read_lease={lease} {faults}"),
+        );
+    }
+}
+
+#[test]
+fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() {
+    passes(2, "--hosts 3 --workloads audit --faults kill,partition --fault-time 1s --disaster none");
+}
+
+#[test]
+fn a_host_with_a_slow_or_hung_disk_is_named_and_does_not_stop_the_others() {
+    passes(1, "--hosts 3 -k 3 --workloads set --faults slow-disk,hung-disk --fault-time 10s --disaster none");
+}
+
+#[test]
+fn the_advice_recovers_from_one_replica_set_without_copies_beside_another_without_a_majority() {
+    passes(1, "--hosts 4 -k 3 --replica-sets 4 --workloads set --faults none --fault-time 0s --disaster lost-set");
+}
+
+#[test]
+fn wrong_options_are_refused_with_their_remedy() {
+    for (line, remedy) in [
+        ("run 1 --faults kill+flood", "use kill, power-cut"),
+        ("sweep -- --faults add+drain", "put a comma between"),
+        ("run 1 --set read_lease", "KEY=VALUE"),
+        ("run 1 --set heartbeat=soon", "heartbeat"),
+    ] {
+        let (code, output) = simulate(line);
+        assert!(code == Some(2) && output.contains(remedy), "{line}: {output}");
+    }
+}
+
+/// Disables a safeguard, and requires that one of the first seeds reports `problem`.
+fn finds(rule: &str, problem: &str, options: &str) {
+    let grid = "--hosts 3 -k 3 --model serializable --placement hash --disaster none";
+    let (code, output) =
+        simulate(&format!("sweep --jobs 1 --seeds 40 --fail-fast -- --failpoint rule.{rule}=break {grid} {options}"));
+    assert!(code == Some(1) && output.contains(problem), "{output}");
+}
+
+#[test]
+fn reads_that_are_not_validated_are_found() {
+    finds("read_validation", "G2-item", "--replica-sets 3 --faults none --fault-time 2s --workloads write-skew");
+}
+
+#[test]
+fn read_locks_that_a_prepare_forgets_are_found() {
+    finds(
+        "read_locks",
+        "G2-item",
+        "--replica-sets 3 --faults none --fault-time 3s --workloads write-skew --clients 20",
+    );
+}
+
+#[test]
+fn a_commit_that_a_participant_refused_is_found() {
+    finds("all_prepare", "wrong-total", "--replica-sets 3 --faults none --fault-time 2s --workloads bank --clients 10");
+}
+
+#[test]
+fn a_retry_that_does_not_read_again_is_found() {
+    finds(
+        "read_again",
+        "G2-item",
+        "--replica-sets 3 --faults none --fault-time 2s --workloads rw-register --clients 9",
+    );
+}
+
+#[test]
+fn an_acknowledgement_before_the_fsync_is_found() {
+    finds("fsync", "a vote was lost", "--faults power-cut-all --fault-time 1s --workloads set");
+}
+
+#[test]
+fn a_leader_that_skips_the_read_index_check_is_found() {
+    let faults = "--faults partition,partition --fault-time 5s";
+    finds("proof", "-realtime", &format!("--replica-sets 1 {faults} --workloads long-fork --clients 9"));
+}
+
+#[test]
+fn a_new_leader_that_ignores_the_horizon_is_found() {
+    let faults = "--faults clock+partition,clock+partition --fault-time 3s";
+    finds("horizon", "G2-item", &format!("--replica-sets 1 {faults} --workloads write-skew --clients 20"));
+}
