@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver as _;
 
-use crate::group::Group;
+use crate::group::{Group, was_heard};
 use crate::network::{address, service};
 use crate::peers::{CallError, Class, Identity, Peers, Service};
 use crate::types::{ElementId, InstanceId};
@@ -23,6 +24,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
 /// A host that loses large packets has most likely a stalled bulk connection, and its groups stand still meanwhile.
 const IMPAIRED_ANSWER_MAX: Duration = Duration::from_millis(200);
+
+/// How often, and at which interval, a witness looks whether the copy that it prefers has caught up.
+const CATCH_UP_POLLS: u32 = 10;
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// Whether this instance should be handed anything.
 #[derive(Default)]
@@ -89,7 +94,33 @@ impl Group {
 
     /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind or slow.
     pub async fn abdicate(&self) -> bool {
+        if self.is_witness()
+            && let Some(ready) = self.only_ready_voter().await
+        {
+            for _ in 0..CATCH_UP_POLLS {
+                match self.offer_lead(|voter| voter == ready).await {
+                    Offer::Taken => return true,
+                    Offer::Early => tokio::time::sleep(CATCH_UP_POLL).await,
+                    Offer::Declined => break,
+                }
+            }
+        }
         self.offer_lead(|_| true).await != Offer::Early
+    }
+
+    /// The one other voter that is ready, if another responds and is not. A witness cannot serve, so it must hand over
+    /// even to an impaired copy, but only after the sound one has had time to catch up.
+    async fn only_ready_voter(&self) -> Option<ElementId> {
+        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        let responds = |(voter, _): &(ElementId, InstanceId)| *voter != self.element() && was_heard(&metrics, *voter);
+        let others: Vec<_> = self.voters().electorate().filter(responds).collect();
+        let [(one, one_at), (other, other_at)] = others[..] else { return None };
+        let is_ready = async |instance| readiness(self.inner.host.peers(), instance).await == Some(Readiness::Ready);
+        match tokio::join!(is_ready(one_at), is_ready(other_at)) {
+            (true, false) => Some(one),
+            (false, true) => Some(other),
+            _ => None,
+        }
     }
 
     /// The same among the voters that are `fit`.

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::{join_all, select_ok};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -35,6 +36,7 @@ const SMALL_PROBES: usize = 4;
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// A peer that takes longer for a small probe is slow or silent, and not lossy.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
+const RESEND_PAUSE: Duration = Duration::from_millis(30);
 /// The number of unsuspected peers in an examination. They show on which side the fault is.
 const CONTROLS: usize = 3;
 /// The pause between two examinations while any peer is lossy.
@@ -76,6 +78,13 @@ async fn is_answered(call: Call) -> Result<(), ()> {
     if matches!(call.await, Ok(_) | Err(CallError::Refused { .. })) { Ok(()) } else { Err(()) }
 }
 
+/// Repeats a probe whose connection breaks, which shows nothing about the size of packets.
+async fn until_answered(link: &Link, probe: Bytes) {
+    while is_answered(link.send(SERVICE, probe.clone())).await.is_err() {
+        sleep(RESEND_PAUSE).await;
+    }
+}
+
 impl Peers {
     /// The peers with which large messages are lost.
     pub fn lossy(&self) -> BTreeSet<InstanceId> {
@@ -97,10 +106,8 @@ impl Peers {
         // A connection is of no more use once it has stalled.
         let [small, large] = [(); 2].map(|()| Link::open(&self.shared, peer, Class::Consensus, address.clone()));
         let passes = async {
-            match is_answered(large.send(SERVICE, Bytes::from_static(&LARGE))).await {
-                Ok(()) => Some(false),
-                Err(()) => std::future::pending().await,
-            }
+            until_answered(&large, Bytes::from_static(&LARGE)).await;
+            Some(false)
         };
         let is_alive = async {
             for number in 0..SMALL_PROBES {
@@ -111,8 +118,9 @@ impl Peers {
                 // The handshake of a new connection may itself be too large.
                 let standing =
                     [Class::Consensus, Class::Bulk].map(|class| self.send(peer, class, SERVICE, probe.clone()));
-                let calls = standing.into_iter().chain([small.send(SERVICE, probe)]);
-                timeout(ANSWER_MAX, select_ok(calls.map(|call| Box::pin(is_answered(call))))).await.ok()?.ok()?;
+                let standing = standing.map(|call| is_answered(call).boxed());
+                let calls = standing.into_iter().chain([until_answered(&small, probe).map(Ok).boxed()]);
+                timeout(ANSWER_MAX, select_ok(calls)).await.ok()?.ok()?;
             }
             Some(true)
         };

@@ -208,6 +208,12 @@ impl Task {
                         Err(error) => error.to_string(),
                     };
                     tracing::debug!(peer = self.to, %reason, "connection lost");
+                    // It may have stalled, and broken before a ping could show that.
+                    if !self.calls.lock().waiting.is_empty()
+                        && let Some(shared) = self.shared.upgrade()
+                    {
+                        shared.findings.suspect(self.to);
+                    }
                     self.end_calls(frames, &reason, |to, reason| CallError::Lost { to, reason });
                     if since.elapsed() > RETRY_LAST {
                         // It worked for a while: no need to be patient.
