@@ -1,12 +1,13 @@
 //! Failures that lose data. The operator recovers by the commands that `mgmtExamine` and `dbStatus` print, and by the
 //! manual's steps for replacing hosts. The grid must then be healthy, and have lost only what the manual declares.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
-use quorate_proto::admin::DatabaseStatus;
+use quorate_proto::admin::{DatabaseStatus, ReplicaSet};
 use quorate_simulator::{Crash, Host, now};
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -83,12 +84,25 @@ async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut 
     let mut required = ledger.acknowledged_before(complete_until);
     if sets.iter().any(|set| is_gone(set, &lost)) {
         let survivor = grid.members().iter().find(|host| !lost.contains(host)).context("a host survives")?;
-        let available = ledger::rows(*survivor, Some("SET partial_results = on")).await.unwrap_or_default();
+        let has_majority = |set: &ReplicaSet| {
+            let members = status.elements.iter().filter(|element| element.replica_set == set.number);
+            members.filter(|element| lost.iter().any(|host| host_name(*host) == element.host)).count() <= 1
+        };
+        let mut available = BTreeSet::new();
+        if status.replica_sets.iter().any(has_majority) {
+            available = ledger::rows(*survivor, Some("SET partial_results = on")).await.context("partial results")?;
+            ensure!(!available.is_empty(), "partial results have no rows of the replica sets that are available");
+            tracing::info!(rows = available.len(), "partial results were read");
+        }
         required = &required & &available;
     }
     follow_advice(grid).await?;
     replace(grid, &lost).await?;
-    ledger.check(grid, &required, false).await
+    ledger.check(grid, &required, false).await?;
+    // The replica sets that were revived have kept rows too.
+    let (old, found) = (ledger.acknowledged_before(complete_until), ledger::rows(grid.hosts[0], None).await?);
+    ensure!(!old.is_disjoint(&found), "undeclared loss: all {} rows are missing", old.len());
+    Ok(())
 }
 
 /// The steps of the manual for hosts that are rebuilt under their old names.

@@ -93,6 +93,15 @@ impl Probes {
         }
     }
 
+    /// Waits until the requests in progress are served, or have taken too long.
+    pub(crate) async fn finish_requests(&self) {
+        let began = now();
+        let is_open = |request: &Request| request.served.is_none() && request.began <= began;
+        while now() <= began + PAUSE_MAX && self.0.borrow().values().flatten().any(is_open) {
+            sleep(INTERVAL).await;
+        }
+    }
+
     /// Fails if a client of another host than `victim` has waited too long after the time `since`.
     pub(crate) fn check(&self, victim: Host, since: Duration) -> anyhow::Result<()> {
         for (host, requests) in self.0.borrow().iter().filter(|(host, _)| **host != victim) {

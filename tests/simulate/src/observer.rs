@@ -34,6 +34,7 @@ pub(crate) const RARE_PATHS: &[&str] = &[
     "retrying the distribution",
     "the machine stopped at durability 0",
     "management was recovered by force",
+    "partial results were read",
     "recovery after the loss of a replica set",
     "settled a transaction that has lost a participant",
 ];
@@ -71,6 +72,11 @@ fn fail(problem: &str) -> ! {
 /// A host has lost its disk, and may vote anew under another identity.
 pub(crate) fn forget_votes(host: Host) {
     STATE.lock().groups.values_mut().for_each(|group| group.forget_vote(host.number()));
+}
+
+/// Whether every kind of event has reached the Raft checks, which know the events only by their messages.
+pub(crate) fn has_checked_raft() -> bool {
+    STATE.lock().groups.values().any(GroupHistory::has_seen_all)
 }
 
 /// How often each of [`RARE_PATHS`] was reached, if at all.

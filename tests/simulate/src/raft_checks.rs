@@ -57,6 +57,12 @@ impl GroupHistory {
         Ok(())
     }
 
+    pub(crate) fn has_seen_all(&self) -> bool {
+        let has_chain =
+            self.entries.iter().any(|(id, (checksum, previous))| id.0 > 0 && *checksum > 0 && *previous > 0);
+        has_chain && self.committed.len() > 1 && !self.leaders.is_empty()
+    }
+
     pub(crate) fn forget_vote(&mut self, host: usize) {
         self.votes.remove(&host);
     }

@@ -79,6 +79,7 @@ async fn simulate(plan: Plan, directory: &Path) -> anyhow::Result<u64> {
     let grid = Grid::create(plan, directory).await.context("create the grid")?;
     let history_hash = run_workloads(&grid, directory, &mut rng).await?;
     grid.operator.run(&format!("dbVerify {DATABASE}")).await?;
+    ensure!(observer::has_checked_raft(), "the trace events of the Raft log no longer reach their checks");
     if grid.plan.has_idle_database {
         for command in ["dbVerify NAME", "dbUnload NAME -force -wait", "dbDestroy NAME -wait"] {
             grid.operator.run(&command.replace("NAME", IDLE_DATABASE)).await?;
@@ -177,13 +178,19 @@ async fn run_episode(grid: &Grid, episode: &Episode, probes: &Probes, rng: &mut 
             _ = join(join_all(strikes), std::future::pending::<()>()) => {}
         }
         tracing::info!("faults healed");
-        grid.heal()
+        grid.heal().map(|()| since)
     };
     let operating = async {
         let Some(operation) = operation else { return Ok(()) };
         tracing::info!("operation {}", plan::name(operation));
         operation.perform(grid, StdRng::from_rng(rng)).await
     };
-    try_join(striking, operating).await?;
-    grid.await_health().await
+    let (since, ()) = try_join(striking, operating).await?;
+    grid.await_health().await?;
+    if is_one_host {
+        // The return of the host must not stop the others either.
+        probes.finish_requests().await;
+        probes.check(victim, since)?;
+    }
+    Ok(())
 }
