@@ -101,6 +101,23 @@ async fn what_is_dropped_can_be_read_in_the_past_and_then_leaves_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deleted_rows_leave_the_disk_of_a_database_that_gets_no_further_write() {
+    let config = "log_retention_time = '1s'\nhistory_retention = '0s'".to_owned();
+    let options = Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let (mut session, data) = (grid.session(1), grid.instance(1).data());
+    must(&mut session, "CREATE TABLE t (id uuid PRIMARY KEY, v text)").await;
+    for _ in 0..6 {
+        must(&mut session, &insert_mib("t")).await;
+    }
+    until_stored(&data, "all is flushed", 5..).await;
+    must(&mut session, "CALL epoch_create()").await;
+    must(&mut session, "DELETE FROM t WHERE id >= '20000000-0000-0000-0000-000000000000'").await;
+    until_stored(&data, "only an eighth is left", ..2).await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
     let mut grid = Grid::start().await;
     must(&mut grid.session(1), "CREATE TABLE t (id serial PRIMARY KEY)").await;

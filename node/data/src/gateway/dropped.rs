@@ -1,5 +1,5 @@
 //! Removes the rows and entries of what was dropped, truncated or rewritten, in the replica sets that this instance
-//! leads (rule 23).
+//! leads (rule 23). In an idle database, it also creates the epochs after which these and deleted rows can go.
 //!
 //! A storage id is *dead* if a store has committed rows under it, and a catalog that is read afterwards has nothing
 //! under it. Rows are committed with or after the catalog that names their id, and ids are never reused, so it stays
@@ -29,6 +29,9 @@ const RESCAN_AFTER: Duration = Duration::from_secs(300);
 /// The most storage ids in one command.
 const AT_ONCE: usize = 256;
 
+/// For fewer bytes of old row versions, an idle database gets no further epoch. No sweep would remove them.
+const SUPERSEDED_BYTES_MIN: u64 = 256 << 10;
+
 /// The cleanup state of one set.
 #[derive(Default)]
 struct Dropped {
@@ -38,6 +41,8 @@ struct Dropped {
     last_scan: Option<(Instant, Option<Timestamp>)>,
     /// The dead ids that still have rows, each with a timestamp at which it was dead.
     dead: BTreeMap<u32, Timestamp>,
+    /// [`ReplicaSet::superseded_bytes`] when the last two epochs were last known to need no old version.
+    unpinned_bytes: u64,
 }
 
 /// Never returns. Unless `makes_epochs` is set, rows remain until two epochs have been created otherwise.
@@ -95,10 +100,16 @@ impl Dropped {
             tracing::info!(database = database.name, set, storage_ids = ?due, "dropped rows were removed");
             self.dead.retain(|id, _| !due.contains(id));
         }
-        // The last two epochs are always retained, so an idle database would keep the dropped rows forever.
-        let written = database.router.has_full_disk(set).then_some(standing.written);
+        // The last two epochs are always retained, so an idle database would keep dropped and deleted rows forever.
+        let superseded = replica.superseded_bytes();
+        let is_worth_an_epoch =
+            superseded.abs_diff(self.unpinned_bytes) >= SUPERSEDED_BYTES_MIN || database.router.has_full_disk(set);
+        let written = is_worth_an_epoch.then_some(standing.written);
         let passed = self.dead.values().copied().chain(written).filter(|since| *since <= standing.garbage).max();
         let lacks_epochs = passed.is_some_and(|passed| replica.lacks_epochs(passed));
+        if !lacks_epochs && passed.is_some() && passed == written {
+            self.unpinned_bytes = superseded;
+        }
         drop(replica);
         if makes_epochs && lacks_epochs {
             database.create_epoch().await?;

@@ -42,6 +42,11 @@ impl ReplicaSet {
         state.ledger.readable_from(state.garbage) < since && !state.ledger.has_last_since(since)
     }
 
+    /// About how many bytes of rows have been replaced or deleted since the first epoch.
+    pub fn superseded_bytes(&self) -> u64 {
+        self.state.lock().superseded
+    }
+
     /// The newest value that this element has of a key, and when it was committed. Nothing is proved.
     pub fn newest(&self, key: &[u8]) -> Result<Option<(Timestamp, Bytes)>, StoreError> {
         self.store.newest(key).map(|row| Some(row.committed).zip(row.value))
