@@ -35,7 +35,7 @@ def judge(subject: str, few: float, many: float) -> bool:
 
 
 def partitions(grid: LocalGrid, connection: Connection) -> bool:
-    constant, late = [], []
+    constant, late, prepared = [], [], []
     for count in (10, 1000):
         connection.execute(f"CREATE TABLE p{count} (id int, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
         for day in range(count):
@@ -44,11 +44,15 @@ def partitions(grid: LocalGrid, connection: Connection) -> bool:
             )
         insert = f"INSERT INTO p{count} VALUES ({{}}, {{}})".format
         constant.append(cpu_ms(grid, connection, [insert(row, row % count) for row in range(500)]))
-        late.append(cpu_ms(grid, connection, [insert(-row, f"(SELECT {row % count})") for row in range(1, 200)]))
+        late.append(cpu_ms(grid, connection, [insert(-row, f"(SELECT {row % count})") for row in range(1, 500)]))
+        connection.execute(f"PREPARE into{count} (int, int) AS {insert('$1', '$2')}")
+        executions = [f"EXECUTE into{count} ({row}, {row % count})" for row in range(500, 1000)]
+        prepared.append(cpu_ms(grid, connection, executions))
     return all(
         [
             judge("INSERT beside 10 and 1,000 partitions", *constant),
             judge("The same with a key that is computed at run time", *late),
+            judge("The same with parameters", *prepared),
         ]
     )
 

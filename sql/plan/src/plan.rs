@@ -54,6 +54,8 @@ pub struct Plan {
     pub ctes: Vec<Cte>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
+    /// `tables` lacks the partitions that it inserts into. Its transaction hears of each when a row reaches it.
+    pub defers_partitions: bool,
     /// Sequences that it is known to draw from.
     pub sequences: Vec<Arc<Sequence>>,
     /// The name resolution that it relies on.
@@ -112,7 +114,7 @@ impl Plan {
 
     /// Whether the plan depends on the catalog as a whole.
     fn uses_catalog(&self) -> bool {
-        self.shows_catalog || matches!(self.body, Body::Utility(_))
+        self.shows_catalog || self.defers_partitions || matches!(self.body, Body::Utility(_))
     }
 
     /// The result of this EXPLAIN statement: each of its lines as a value of the column's type.

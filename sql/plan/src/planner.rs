@@ -79,12 +79,15 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
     let parts =
         prerequisites.iter().filter_map(|it| if let InitPlan::Part(part) = it { Some(&part.body) } else { None });
     let bodies = Vec::from_iter(parts.chain([&body]));
-    let written = bodies.iter().filter_map(|body| body.bound_target()?.routing.as_ref());
+    let (effects, shares_storage) = (Effects::of(&body, &bodies, &binder), bodies.len() > 1 || checks_read_target);
+    let defers_partitions = !shares_storage && may_defer_partitions(&body, effects);
+    let written = bodies.iter().filter_map(|body| body.bound_target()?.routing.as_ref()).filter(|_| !defers_partitions);
     used_partitions.extend(written.flat_map(|routing| &routing.tree.leaves).map(|leaf| leaf.id));
     binder.use_partitions(&used_partitions, matches!(body, Body::Utility(_)));
     Ok(Plan {
-        effects: Effects::of(&body, &bodies, &binder),
-        shared_storage: (bodies.len() > 1 || checks_read_target).then(|| binder.shared_storage()),
+        effects,
+        defers_partitions,
+        shared_storage: shares_storage.then(|| binder.shared_storage()),
         columns: call.as_ref().map_or_else(|| body.columns(), |(call, _)| call_columns(call)),
         parameters: binder.parameter_types()?,
         body,
@@ -105,6 +108,14 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         needs: binder.needs,
         statistics: used_statistics,
     })
+}
+
+/// Whether it is an INSERT whose partitions are known only when it runs. An upsert reads them too, so it must know
+/// them beforehand to hide the writes of its routines from itself.
+fn may_defer_partitions(body: &Body, effects: Effects) -> bool {
+    let Body::Insert(insert) = body else { return false };
+    insert.target.routing.as_ref().is_some_and(|routing| !routing.is_pruned)
+        && !(insert.upsert.is_some() && effects.calls_routines)
 }
 
 impl Plan {

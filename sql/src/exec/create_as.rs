@@ -75,15 +75,7 @@ async fn insert_all(
     let mut target = context.binder().target(table.clone())?;
     // The values have their domains already, although an outer join or a NOT VALID check may let them violate those.
     Arc::get_mut(&mut target).ok_or_else(|| Error::internal("a new target is shared"))?.domain_checks.clear();
-    let plan = InsertPlan {
-        target,
-        source,
-        reads_itself: false,
-        upsert: None,
-        leaf_upserts: Vec::new(),
-        checks: Vec::new(),
-        returning: None,
-    };
+    let plan = InsertPlan { target, source, reads_itself: false, upsert: None, checks: Vec::new(), returning: None };
     Ok(insert(&plan, run, transaction, None).await?.count)
 }
 

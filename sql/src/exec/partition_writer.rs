@@ -14,7 +14,7 @@ use crate::key;
 use crate::logical::partitions::{LeafTarget, Routing};
 use crate::logical::target::Target;
 use crate::parse::ddl::TriggerEvent;
-use crate::storage::Transaction;
+use crate::storage::{TableUse, Transaction};
 use crate::value::{Row, Value};
 
 /// The writer and the row triggers of one leaf.
@@ -44,6 +44,11 @@ pub(super) struct PartitionWriter {
     pub(super) fires_early: bool,
 }
 
+/// The leaf with this index, bound at its first use by any run of the plan.
+pub(super) fn bind_leaf<'r>(routing: &'r Routing, index: usize, run: &Run) -> Result<&'r LeafTarget, Error> {
+    routing.bound_leaf(index).map_or_else(|| run.context.binder().leaf_target(routing, index), Ok)
+}
+
 impl PartitionWriter {
     /// `None` unless `target` is partitioned. `key_check` applies if only rows without triggers are inserted.
     pub(super) fn of(
@@ -51,8 +56,8 @@ impl PartitionWriter {
         events: &[TriggerEvent],
         key_check: KeyCheck,
         run: &Run,
-    ) -> Option<Box<PartitionWriter>> {
-        let routing = target.routing.clone()?;
+    ) -> Result<Option<Box<PartitionWriter>>, Error> {
+        let Some(routing) = target.routing.clone() else { return Ok(None) };
         let (statement_triggers, updates) =
             (Triggers::of(target, events, &run.context), events.contains(&TriggerEvent::Update));
         let events = if updates {
@@ -60,12 +65,14 @@ impl PartitionWriter {
         } else {
             events.to_vec()
         };
-        let of_leaves =
-            Vec::from_iter(routing.leaves.iter().filter_map(|leaf| Triggers::of(&leaf.target, &events, &run.context)));
+        let mut of_leaves = Vec::new();
+        for (index, _) in routing.tree.leaves.iter().enumerate().filter(|(_, leaf)| !leaf.triggers.is_empty()) {
+            of_leaves.extend(Triggers::of(&bind_leaf(&routing, index, run)?.target, &events, &run.context));
+        }
         let all = || of_leaves.iter().chain(&statement_triggers);
         // A moved row must not overwrite one that the statement has yet to change.
         let checks_keys = updates || all().any(|triggers| triggers.queue_rows());
-        Some(Box::new(PartitionWriter {
+        Ok(Some(Box::new(PartitionWriter {
             runs_between_rows: of_leaves.iter().any(|triggers| triggers.run_between_rows()),
             fires_early: all().any(|triggers| triggers.fire_early()),
             key_check: if checks_keys || all().next().is_some() { KeyCheck::Statement } else { key_check },
@@ -78,7 +85,7 @@ impl PartitionWriter {
             queue: TriggerQueue::default(),
             index: None,
             others: BTreeMap::new(),
-        }))
+        })))
     }
 
     /// Fires the BEFORE STATEMENT triggers, unless they have fired.
@@ -99,33 +106,53 @@ impl PartitionWriter {
     /// The index of the leaf that stores the row with this key.
     pub(super) fn leaf_of_key(&self, row_key: &[u8]) -> Result<usize, Error> {
         let stores = |leaf: &usize| Some(self.routing.tree.leaves[*leaf].storage_id) == key::storage_id(row_key);
-        let found = self.index.into_iter().chain(0..self.routing.leaves.len()).find(stores);
+        let found = self.index.into_iter().chain(0..self.routing.tree.leaves.len()).find(stores);
         found.ok_or_else(|| Error::internal("a row of a partitioned table is in none of its partitions"))
     }
 
-    /// Makes a leaf the current one.
-    pub(super) fn enter(&mut self, index: usize, run: &Run) {
+    /// Makes a leaf the current one. Errors: those of binding it, and 40001 if DDL has changed it.
+    pub(super) async fn enter(
+        &mut self,
+        index: usize,
+        run: &Run,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
         if self.index == Some(index) {
-            return;
+            return Ok(());
         }
-        let entered = self.others.remove(&index).unwrap_or_else(|| {
-            let target = &self.routing.leaves[index].target;
-            let mut writer = RowWriter::new(target.clone(), self.key_check);
-            if self.checks_keys {
-                writer.check_all_keys();
-            }
-            if self.events.len() > 1 {
-                writer.mix_changes();
-            }
-            LeafWriter { writer, triggers: Triggers::of(target, &self.events, &run.context) }
-        });
+        let entered = match self.others.remove(&index) {
+            Some(entered) => entered,
+            None => Box::pin(self.open(index, run, transaction)).await?,
+        };
         let left = std::mem::replace(&mut self.current, entered);
         self.others.extend(self.index.replace(index).map(|previous| (previous, left)));
+        Ok(())
+    }
+
+    async fn open(&mut self, index: usize, run: &Run, transaction: &mut dyn Transaction) -> Result<LeafWriter, Error> {
+        if run.plan.defers_partitions {
+            let leaf = &self.routing.tree.leaves[index..=index];
+            if !transaction.try_tables(leaf, TableUse::Write) && transaction.await_tables(leaf, TableUse::Write).await?
+            {
+                return Err(Error::retry("a partition was changed by a concurrent transaction"));
+            }
+            transaction.uses_table(&leaf[0]);
+        }
+        let target = &bind_leaf(&self.routing, index, run)?.target;
+        let mut writer = RowWriter::new(target.clone(), self.key_check);
+        if self.checks_keys {
+            writer.check_all_keys();
+        }
+        if self.events.len() > 1 {
+            writer.mix_changes();
+        }
+        Ok(LeafWriter { writer, triggers: Triggers::of(target, &self.events, &run.context) })
     }
 
     /// The current leaf.
     pub(super) fn leaf(&self) -> &LeafTarget {
-        &self.routing.leaves[self.index.expect("a leaf is entered before its rows are handled")]
+        let leaf = self.index.and_then(|index| self.routing.bound_leaf(index));
+        leaf.expect("a leaf is entered, which binds it, before its rows are handled")
     }
 
     /// Queues the AFTER ROW triggers of the current leaf.
@@ -154,7 +181,7 @@ impl PartitionWriter {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
-        self.enter(self.route(&row, run)?, run);
+        self.enter(self.route(&row, run)?, run, transaction).await?;
         let mut row = self.leaf().to_leaf(row);
         if let Some(triggers) = &self.current.triggers
             && !triggers.before_row(None, Some(&mut row), run, transaction).await?

@@ -21,7 +21,7 @@ use super::{Frame, Reader, StatementContext};
 use crate::catalog::Index;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::{Expr, Scope};
-use crate::logical::target::Target;
+use crate::logical::target::{BoundIndex, Target};
 use crate::physical::access::Access;
 use crate::physical::statement::Upsert;
 use crate::storage::{IfLocked, Isolation, Placement, ReadMode, RowLock, StoredRow, Transaction};
@@ -35,6 +35,8 @@ const REORDERINGS_MAX: usize = 100;
 
 pub(super) struct Upserter<'a> {
     plan: &'a Upsert,
+    /// The plan's arbiters, or those of a partition.
+    indexes: &'a [BoundIndex],
     target: &'a Target,
     access: Access,
     /// Hashes of the deciding keys of the rows that the statement has written.
@@ -42,13 +44,13 @@ pub(super) struct Upserter<'a> {
 }
 
 impl<'a> Upserter<'a> {
-    pub(super) fn new(plan: &'a Upsert, target: &'a Target) -> Upserter<'a> {
-        Upserter { plan, target, access: Access::whole_rows(target.table.clone()), written: HashSet::new() }
+    pub(super) fn new(plan: &'a Upsert, indexes: &'a [BoundIndex], target: &'a Target) -> Upserter<'a> {
+        Upserter { plan, indexes, target, access: Access::whole_rows(target.table.clone()), written: HashSet::new() }
     }
 
     fn arbiters(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Vec<Arbiter<'a>>, Error> {
         let mut keys = Vec::new();
-        for bound in &self.plan.arbiters {
+        for bound in self.indexes {
             if let Some(values) = bound.values(scope, row)?.filter(|values| bound.index.is_exclusive(values)) {
                 let placement = Placement::of_entries(&self.target.table, &bound.index, &values)?;
                 keys.push((&bound.index, placement, bound.index.prefix(&values)?.into()));
@@ -152,7 +154,7 @@ impl<'a> Upserter<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
         let context = &changes.run.context;
-        for bound in self.plan.arbiters.iter().filter(|bound| !bound.index.unique) {
+        for bound in self.indexes.iter().filter(|bound| !bound.index.unique) {
             Box::pin(changes.writer().write_held(transaction)).await?;
             let values = bound.values(&Scope::of(context), row)?;
             let Some(values) = values.filter(|values| bound.index.is_whole(values)) else { continue };
@@ -197,7 +199,7 @@ impl<'a> Upserter<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
         let updates = self.plan.new_row.is_some();
-        if updates && self.plan.arbiters.iter().all(|bound| bound.index.is_of_rows()) {
+        if updates && self.indexes.iter().all(|bound| bound.index.is_of_rows()) {
             return Ok(None);
         }
         let keys = keys_of(arbiters);

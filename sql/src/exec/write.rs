@@ -119,7 +119,7 @@ impl<'a> Changes<'a> {
         end: Option<&mut StatementEnd>,
     ) -> Result<(), Error> {
         let check = if self.run.commits { KeyCheck::Storage } else { KeyCheck::Statement };
-        self.partitions = PartitionWriter::of(target, &events, check, self.run);
+        self.partitions = PartitionWriter::of(target, &events, check, self.run)?;
         self.triggers = Triggers::of(target, &events, &self.run.context).filter(|_| self.partitions.is_none());
         if let Some(end) = end {
             self.changed_keys = (self.run.plan.effects.writers > 1).then(|| std::mem::take(&mut end.changed_keys));

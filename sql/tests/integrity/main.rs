@@ -6,6 +6,7 @@ mod ctes;
 mod ddl;
 mod inverted;
 mod pace;
+mod partitions;
 mod races;
 mod repeated_work;
 mod reports;

@@ -398,3 +398,25 @@ async fn parents_are_held_beyond_the_limit_of_claims_in_moves_and_at_deferred_ch
     after_wait(&grid, &mut waiter, "COMMIT", must(&mut holder, "COMMIT")).await.unwrap();
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_insert_with_a_computed_key_and_the_ddl_of_its_partition_wait_for_each_other_and_for_no_other() {
+    let more = "CREATE TABLE part (id int) PARTITION BY LIST (id);
+        CREATE TABLE part1 PARTITION OF part FOR VALUES IN (1); CREATE TABLE part2 PARTITION OF part FOR VALUES IN (2)";
+    let grid = start(Options::default(), more).await;
+    let (mut writer, mut admin) = (connect(&grid, 1).await, connect(&grid, 2).await);
+    for (begin, end) in [("", ""), ("BEGIN; SELECT 1;", "; COMMIT")] {
+        must(&mut admin.0, "BEGIN; TRUNCATE part1").await;
+        must(&mut writer.0, "INSERT INTO part VALUES ((SELECT 2))").await;
+        let insert = format!("{begin} INSERT INTO part SELECT generate_series(2, 1, -1) {end}");
+        after_wait(&grid, &mut writer, &insert, must(&mut admin.0, "COMMIT")).await.unwrap();
+        assert_eq!(admin.0.number("SELECT count(*) FROM part1").await.unwrap(), 1);
+    }
+    assert_eq!(admin.0.number("SELECT count(*) FROM part2").await.unwrap(), 4);
+
+    must(&mut writer.0, "BEGIN; INSERT INTO part VALUES ((SELECT 1))").await;
+    must(&mut admin.0, "TRUNCATE part2").await;
+    after_wait(&grid, &mut admin, "TRUNCATE part1", must(&mut writer.0, "COMMIT")).await.unwrap();
+    assert_eq!(admin.0.number("SELECT count(*) FROM part").await.unwrap(), 0);
+    grid.finish().await;
+}

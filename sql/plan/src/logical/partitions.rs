@@ -6,11 +6,11 @@
 pub(crate) mod pruning;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::expression::{Expr, Scope};
 use super::statement::InsertRows;
-use super::target::Target;
+use super::target::{BoundIndex, Target};
 use crate::catalog::{Partitioning, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::value::{Row, Value};
@@ -73,9 +73,9 @@ impl PartitionTree {
         }
     }
 
-    /// Keeps only the leaves for these rows, if their partition keys are constants. A row that cannot be routed is left
-    /// for the execution to report.
-    pub(crate) fn prune_for(&mut self, rows: &InsertRows, scope: &Scope<'_>) {
+    /// Keeps only the leaves for these rows, if their partition keys are constants, and returns whether it has. A row
+    /// that cannot be routed is left for the execution to report.
+    pub(crate) fn prune_for(&mut self, rows: &InsertRows, scope: &Scope<'_>) -> bool {
         let key_columns = Vec::from_iter(self.nodes.iter().flat_map(|node| &node.key.parts).flat_map(Expr::columns));
         let leaf_of = |row: usize| {
             let values = rows.row(row).enumerate().map(|(column, expr)| match expr {
@@ -87,9 +87,9 @@ impl PartitionTree {
         };
         // An expression may call a routine, which cannot run while a statement is planned.
         if self.nodes.is_empty() || self.nodes.iter().flat_map(|node| &node.key.parts).any(Expr::must_await) {
-            return;
+            return false;
         }
-        let Some(used) = (0..rows.count()).map(leaf_of).collect::<Option<BTreeSet<usize>>>() else { return };
+        let Some(used) = (0..rows.count()).map(leaf_of).collect::<Option<BTreeSet<usize>>>() else { return false };
         let used = Vec::from_iter(used);
         self.leaves = used.iter().map(|leaf| self.leaves[*leaf].clone()).collect();
         for child in self.nodes.iter_mut().flat_map(|node| &mut node.children) {
@@ -97,6 +97,7 @@ impl PartitionTree {
                 *child = used.binary_search(leaf).map_or(Child::Unused, Child::Leaf);
             }
         }
+        true
     }
 }
 
@@ -146,18 +147,43 @@ impl Target {
     }
 }
 
-/// The leaves of a partitioned table that a statement writes.
+/// The leaves of a partitioned table that a statement may write. Each is bound when the first row reaches it.
 #[derive(Debug)]
 pub struct Routing {
     pub tree: PartitionTree,
+    /// The table that the statement names.
+    pub(crate) root: Arc<Table>,
+    /// The positions in `root` of the columns that the statement assigns.
+    pub(crate) assigned: Vec<usize>,
+    pub(crate) arbiters: Arbiters,
+    /// The tree has only the leaves that the statement's rows are known to reach.
+    pub(crate) is_pruned: bool,
     /// One for each leaf of the tree.
-    pub leaves: Vec<LeafTarget>,
+    pub(crate) leaves: Vec<OnceLock<LeafTarget>>,
+}
+
+impl Routing {
+    /// The leaf with this index, if it is bound.
+    pub fn bound_leaf(&self, index: usize) -> Option<&LeafTarget> {
+        self.leaves[index].get()
+    }
+}
+
+/// The indexes of a leaf that decide ON CONFLICT.
+#[derive(Debug)]
+pub(crate) enum Arbiters {
+    /// All that can, because the clause names none.
+    Any,
+    /// Those that are attached to these indexes of the named table.
+    Of(Vec<u32>),
 }
 
 /// A leaf that is written through its ancestor.
 #[derive(Debug)]
 pub struct LeafTarget {
     pub target: Arc<Target>,
+    /// They replace those of the statement's ON CONFLICT, whose expressions stay over the rows of the ancestor.
+    pub arbiters: Vec<BoundIndex>,
     /// The position in the leaf of each column of the ancestor; `None` if they have the same columns in one order.
     pub(crate) positions: Option<Vec<usize>>,
 }

@@ -35,8 +35,6 @@ pub struct BoundInsert {
     /// Whether the source reads the table that gets its rows.
     pub reads_itself: bool,
     pub upsert: Option<BoundUpsert>,
-    /// The same for each leaf, if the table is partitioned.
-    pub leaf_upserts: Vec<BoundUpsert>,
     /// The conditions for each new row, whether it is inserted or updated.
     pub checks: Vec<BoundCheck>,
     pub returning: Option<Returning>,

@@ -89,25 +89,20 @@ impl Optimizer<'_, '_> {
     }
 
     fn insert(&mut self, insert: BoundInsert) -> Result<InsertPlan, Error> {
-        let BoundInsert { target, source, reads_itself, upsert, leaf_upserts, checks, returning } = insert;
+        let BoundInsert { target, source, reads_itself, upsert, checks, returning } = insert;
         let checks = self.row_checks(checks, &target.table)?;
         let is_one_row = matches!(&source, BoundInsertSource::Rows(rows) if rows.count() == 1);
         let computed = match &upsert {
             Some(upsert) => self.upsert_subplans(upsert, &target.table, is_one_row)?,
             None => Vec::new(),
         };
-        let planned = |BoundUpsert { arbiters, new_row, filter }| Upsert {
-            arbiters,
-            new_row,
-            filter,
-            computed: computed.clone(),
-        };
-        let (upsert, leaf_upserts) = (upsert.map(planned), leaf_upserts.into_iter().map(planned).collect());
+        let upsert =
+            upsert.map(|BoundUpsert { arbiters, new_row, filter }| Upsert { arbiters, new_row, filter, computed });
         let source = match source {
             BoundInsertSource::Rows(rows) => InsertSource::Rows(rows),
             BoundInsertSource::Query(query, whole) => InsertSource::Query(Box::new(self.query(*query, None)?), whole),
         };
-        Ok(InsertPlan { target, source, reads_itself, upsert, leaf_upserts, checks, returning })
+        Ok(InsertPlan { target, source, reads_itself, upsert, checks, returning })
     }
 
     fn change(&mut self, change: BoundChange) -> Result<ChangePlan, Error> {

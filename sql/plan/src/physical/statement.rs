@@ -197,8 +197,6 @@ pub struct InsertPlan {
     pub reads_itself: bool,
     /// ON CONFLICT.
     pub upsert: Option<Upsert>,
-    /// The same for each leaf, if the table is partitioned.
-    pub leaf_upserts: Vec<Upsert>,
     /// The conditions for each new row, whether it is inserted or updated.
     pub checks: Vec<RowCheck>,
     /// RETURNING.

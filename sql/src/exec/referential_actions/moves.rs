@@ -58,7 +58,7 @@ impl MovedRows {
         }
         let mut follows = Vec::new();
         for (leaf, rows) in by_leaf {
-            let leaf = &routing.leaves[leaf];
+            let leaf = context.binder().leaf_target(routing, leaf)?;
             let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
             let mut writer = RowWriter::new(leaf.target.clone(), KeyCheck::Statement);
             writer.check_all_keys();

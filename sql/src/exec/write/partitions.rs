@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::Changes;
 use crate::error::Error;
 use crate::exec::locking::lock_seen;
-use crate::exec::partition_writer::PartitionWriter;
+use crate::exec::partition_writer::{PartitionWriter, bind_leaf};
 use crate::exec::parts::is_self_modified;
 use crate::exec::row_writer::RowWriter;
 use crate::exec::source::Found;
@@ -19,8 +19,9 @@ use crate::exec::triggers::Triggers;
 use crate::exec::upsert::Upserter;
 use crate::exec::{Reader, Run};
 use crate::key;
+use crate::logical::partitions::Routing;
 use crate::physical::access::Access;
-use crate::physical::statement::InsertPlan;
+use crate::physical::statement::{InsertPlan, Upsert};
 use crate::storage::ReadMode;
 use crate::storage::{IfLocked, Placement, RowLock, Transaction};
 use crate::value::{Row, Value};
@@ -30,15 +31,15 @@ use crate::value::{Row, Value};
 pub(super) enum Upserters<'a> {
     Table(Upserter<'a>),
     /// By the index of the leaf.
-    Partitions(&'a InsertPlan, HashMap<usize, Upserter<'a>>),
+    Partitions(&'a Upsert, &'a Routing, HashMap<usize, Upserter<'a>>),
 }
 
 impl<'a> Upserters<'a> {
     pub(super) fn of(plan: &'a InsertPlan) -> Option<Box<Upserters<'a>>> {
         let upsert = plan.upsert.as_ref()?;
-        Some(Box::new(match plan.target.routing {
-            Some(_) => Upserters::Partitions(plan, HashMap::new()),
-            None => Upserters::Table(Upserter::new(upsert, &plan.target)),
+        Some(Box::new(match &plan.target.routing {
+            Some(routing) => Upserters::Partitions(upsert, routing, HashMap::new()),
+            None => Upserters::Table(Upserter::new(upsert, &upsert.arbiters, &plan.target)),
         }))
     }
 
@@ -49,11 +50,11 @@ impl<'a> Upserters<'a> {
         changes: &mut Changes<'_>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (plan, upserters) = match self {
+        let (upsert, routing, upserters) = match self {
             Upserters::Table(upserter) => return upserter.rows(rows, changes, transaction).await,
-            Upserters::Partitions(plan, upserters) => (*plan, upserters),
+            Upserters::Partitions(upsert, routing, upserters) => (*upsert, *routing, upserters),
         };
-        let (run, leaves) = (changes.run, plan.target.routing.as_ref().map_or(&[][..], |routing| &routing.leaves));
+        let run = changes.run;
         let partitions = changes.partition_writer()?;
         let mut routed =
             rows.into_iter().map(|row| Ok((partitions.route(&row, run)?, row))).collect::<Result<Vec<_>, Error>>()?;
@@ -62,11 +63,12 @@ impl<'a> Upserters<'a> {
             routed.sort_by_key(|(leaf, _)| *leaf);
         }
         for batch in routed.chunk_by_mut(|a, b| a.0 == b.0) {
-            let (index, leaf) = (batch[0].0, &leaves[batch[0].0]);
-            changes.partition_writer()?.enter(index, run);
+            let index = batch[0].0;
+            changes.partition_writer()?.enter(index, run, transaction).await?;
+            let leaf = bind_leaf(routing, index, run)?;
             let rows = batch.iter_mut().map(|(_, row)| leaf.to_leaf(std::mem::take(row))).collect();
             let upserter =
-                upserters.entry(index).or_insert_with(|| Upserter::new(&plan.leaf_upserts[index], &leaf.target));
+                upserters.entry(index).or_insert_with(|| Upserter::new(upsert, &leaf.arbiters, &leaf.target));
             Box::pin(upserter.rows(rows, changes, transaction)).await?;
         }
         Ok(())
@@ -127,7 +129,7 @@ impl Changes<'_> {
             Some(old) => partitions.leaf_of_key(&old.key)?,
             None => partitions.route(new.as_deref().unwrap_or_default(), run)?,
         };
-        partitions.enter(index, run);
+        partitions.enter(index, run, transaction).await?;
         let (leaf, target) = (partitions.leaf(), partitions.leaf().target.clone());
         let in_leaf = |Found { key, row, .. }| {
             Placement::of_key(&target.table, &key).map(|placement| Found::of_row(placement, key, leaf.to_leaf(row)))
@@ -186,7 +188,7 @@ impl Changes<'_> {
         }
         partitions.after_row([Some(&old.row), None], run, transaction).await?;
         let (source, old) = (partitions.leaf_of_key(&old.key)?, old.row);
-        partitions.enter(destination, run);
+        partitions.enter(destination, run, transaction).await?;
         let mut new = partitions.leaf().to_leaf(new);
         if !self.before_row(None, Some(&mut new), transaction).await? {
             return Ok(());
@@ -195,11 +197,11 @@ impl Changes<'_> {
         // Only now is the new key certain, which the foreign keys to the old row must follow.
         let partitions = self.partition_writer()?;
         let moved = partitions.leaf().to_ancestor(&new);
-        partitions.enter(source, run);
+        partitions.enter(source, run, transaction).await?;
         let moved = partitions.leaf().to_leaf(moved);
         partitions.current.writer.note_move(&old, &moved, &run.context)?;
         let old = partitions.leaf().to_ancestor(&old);
-        partitions.enter(destination, run);
+        partitions.enter(destination, run, transaction).await?;
         self.moved_row = Some(old);
         self.write(None, Some(new), beside, transaction).await
     }

@@ -25,6 +25,7 @@ use crate::error::{Error, SqlState};
 use crate::format::copy::CopyOptions;
 use crate::logical::conditions::{conjunction, conjuncts, null};
 use crate::logical::expression::Expr;
+use crate::logical::partitions::Arbiters;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
 use crate::logical::routine_call::{Callee, Calls as _};
@@ -113,11 +114,12 @@ impl Binder<'_> {
         let mut checks = self.insert_policies(&table, upsert.as_mut(), first_need)?;
         checks.extend(self.view_checks(&table)?);
         let rows = if let BoundInsertSource::Rows(rows) = &source { Some(rows) } else { None };
-        let target = self.routed_target_for(table, rows)?;
         let is_for_any = arbiter.is_none()
             && matches!(&insert.on, Some(ast::OnInsert::OnConflict(it)) if it.conflict_target.is_none());
-        let leaf_upserts = upsert.as_ref().map_or(Ok(Vec::new()), |it| self.leaf_upserts(&target, it, is_for_any))?;
-        Ok(BoundInsert { target, source, reads_itself, upsert, leaf_upserts, checks, returning })
+        let named = || upsert.iter().flat_map(|it| &it.arbiters).map(|arbiter| arbiter.index.id).collect();
+        let arbiters = if is_for_any { Arbiters::Any } else { Arbiters::Of(named()) };
+        let target = self.routed_target_for(table, rows, arbiters)?;
+        Ok(BoundInsert { target, source, reads_itself, upsert, checks, returning })
     }
 
     /// The expression that INSERT puts into a column for which it has a `value`.

@@ -1,7 +1,7 @@
 //! Binds partition keys, and the leaves of a partitioned table that is written.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast;
 
@@ -13,9 +13,11 @@ use crate::corrections::{Correction, Semantics};
 use crate::error::Error;
 use crate::logical::conditions::same;
 use crate::logical::expression::{Expr, Scope};
-use crate::logical::partitions::{BoundKey, Child, LeafTarget, Node, PartitionConstraint, PartitionTree, Routing};
+use crate::logical::partitions::{
+    Arbiters, BoundKey, Child, LeafTarget, Node, PartitionConstraint, PartitionTree, Routing,
+};
 use crate::logical::query::BoundSource;
-use crate::logical::statement::{BoundUpsert, InsertRows};
+use crate::logical::statement::InsertRows;
 use crate::logical::target::{BoundIndex, Target};
 use crate::parse::ddl::Indexed;
 
@@ -112,51 +114,53 @@ impl Binder<'_> {
 
     /// As [`Binder::target`], for a statement whose rows are routed if the table is partitioned.
     pub fn routed_target(&self, table: Arc<Table>) -> Result<Arc<Target>, Error> {
-        self.routed_target_for(table, None)
+        self.routed_target_for(table, None, Arbiters::Of(Vec::new()))
     }
 
     /// With the `rows` of an INSERT, it may leave out the partitions that they do not reach.
-    pub(crate) fn routed_target_for(&self, table: Arc<Table>, rows: Option<&InsertRows>) -> Result<Arc<Target>, Error> {
+    pub(crate) fn routed_target_for(
+        &self,
+        table: Arc<Table>,
+        rows: Option<&InsertRows>,
+        arbiters: Arbiters,
+    ) -> Result<Arc<Target>, Error> {
         if !table.is_partitioned() {
             return self.target(table);
         }
-        let (assigned, mut tree) = (self.assigned_columns.take(), self.partition_tree(self.catalog, &table)?);
-        rows.into_iter().for_each(|rows| tree.prune_for(rows, &Scope::of(self.context)));
-        let mut leaves = Vec::with_capacity(tree.leaves.len());
-        for leaf in &tree.leaves {
-            let positions = leaf.positions_of(&table)?;
-            self.assigned_columns.replace(assigned.iter().map(|column| positions[*column]).collect());
-            leaves.push(LeafTarget {
-                target: self.target(leaf.clone())?,
-                positions: Some(positions).filter(|it| !it.iter().copied().eq(0..leaf.columns.len())),
-            });
-        }
-        self.assigned_columns.replace(assigned);
+        let (assigned, mut tree) = (self.assigned_columns.borrow().clone(), self.partition_tree(self.catalog, &table)?);
+        let is_pruned = rows.is_some_and(|rows| tree.prune_for(rows, &Scope::of(self.context)));
+        let leaves = tree.leaves.iter().map(|_| OnceLock::new()).collect();
+        let routing = Routing { tree, root: table.clone(), assigned, arbiters, is_pruned, leaves };
         let target = Arc::into_inner(self.target(table)?).ok_or_else(|| Error::internal("a new target is shared"))?;
-        Ok(Arc::new(Target { routing: Some(Arc::new(Routing { tree, leaves })), ..target }))
+        Ok(Arc::new(Target { routing: Some(Arc::new(routing)), ..target }))
     }
 
-    /// ON CONFLICT for each leaf of `target`. Only the arbiters differ; expressions stay over the rows of `target`.
-    pub(crate) fn leaf_upserts(
-        &self,
-        target: &Target,
-        upsert: &BoundUpsert,
-        is_for_any: bool,
-    ) -> Result<Vec<BoundUpsert>, Error> {
-        let of_leaf = |leaf: &LeafTarget| {
-            let table = &leaf.target.table;
-            let is_arbiter = |index: u32| {
-                let tables = std::iter::once(table).chain(self.catalog.ancestors_of(table));
-                let mut below = tables.take_while(|table| table.id != target.table.id);
-                let source = below.try_fold(index, |index, table| table.inherited_from(index));
-                is_for_any || upsert.arbiters.iter().any(|arbiter| Some(arbiter.index.id) == source)
-            };
-            let indexes = table.visible_indexes().filter(|it| it.can_arbitrate() && is_arbiter(it.id));
-            let arbiters: Vec<BoundIndex> = indexes.map(|it| self.bound_index(table, &it)).collect::<Result<_, _>>()?;
-            refuse_deferrable(&arbiters)?;
-            Ok(BoundUpsert { arbiters, ..upsert.clone() })
+    /// The leaf with this index, which is bound unless it was before. The plan must fit this binder's catalog.
+    pub fn leaf_target<'r>(&self, routing: &'r Routing, index: usize) -> Result<&'r LeafTarget, Error> {
+        if let Some(bound) = routing.bound_leaf(index) {
+            return Ok(bound);
+        }
+        let leaf = &routing.tree.leaves[index];
+        let positions = leaf.positions_of(&routing.root)?;
+        self.assigned_columns.replace(routing.assigned.iter().map(|column| positions[*column]).collect());
+        let bound = LeafTarget {
+            target: self.target(leaf.clone())?,
+            arbiters: self.leaf_arbiters(routing, leaf)?,
+            positions: Some(positions).filter(|it| !it.iter().copied().eq(0..leaf.columns.len())),
         };
-        target.routing.iter().flat_map(|routing| &routing.leaves).map(of_leaf).collect()
+        Ok(routing.leaves[index].get_or_init(|| bound))
+    }
+
+    fn leaf_arbiters(&self, routing: &Routing, leaf: &Arc<Table>) -> Result<Vec<BoundIndex>, Error> {
+        let is_arbiter = |index: u32| {
+            let Arbiters::Of(named) = &routing.arbiters else { return true };
+            let tables = std::iter::once(leaf).chain(self.catalog.ancestors_of(leaf));
+            let mut below = tables.take_while(|table| table.id != routing.root.id);
+            below.try_fold(index, |index, table| table.inherited_from(index)).is_some_and(|it| named.contains(&it))
+        };
+        let indexes = leaf.visible_indexes().filter(|it| it.can_arbitrate() && is_arbiter(it.id));
+        let arbiters: Vec<BoundIndex> = indexes.map(|it| self.bound_index(leaf, &it)).collect::<Result<_, _>>()?;
+        refuse_deferrable(&arbiters).map(|()| arbiters)
     }
 
     /// Whether the statement reads a table that shares rows with `table`.
