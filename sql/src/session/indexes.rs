@@ -1,6 +1,7 @@
 //! What a session does about indexes outside its own transaction: it drives builds, and compares indexes with their tables.
 
 mod bulk;
+mod pace;
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;

@@ -1,17 +1,16 @@
 //! Drives the bulk path of an index build, one sorted pass at a time, and reports its progress.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::{REPORT_EVERY, ROWS_AT_FIRST, STEP, persist, step};
+use super::pace::Pacer;
+use super::{REPORT_EVERY, ROWS_AT_FIRST, persist, step};
 use crate::cancel::Timer;
 use crate::error::Error;
 use crate::exec::{Build, StatementContext};
 use crate::storage::Placement;
 
-/// If others commit so many transactions per second, the builder rests for as long as it has worked.
-const BUSY_RATE: f64 = 500.0;
 /// A chunk is itself committed in up to so many transactions.
 const OWN_COMMITS: u64 = 16;
 
@@ -36,6 +35,7 @@ struct Driver<'a> {
     timer: &'a dyn Timer,
     reported: Option<Instant>,
     at_once: usize,
+    pacer: Pacer,
 }
 
 /// Builds the entries of as many rows as fit into `runs_max` sorted runs. After a retryable error it can be repeated.
@@ -48,15 +48,16 @@ pub(super) async fn fill_pass(
 ) -> Result<PassEnd, Error> {
     let Some(mut load) = build.bulk_load(runs_max, context).await? else { return Ok(PassEnd::Unavailable) };
     let (done_before, mut from) = (build.rows_done, build.from.clone());
-    let mut driver = Driver { build, saw, context, timer, reported: None, at_once: ROWS_AT_FIRST };
+    let pacer = Pacer::new(Instant::now(), context.database.write_count());
+    let mut driver = Driver { build, saw, context, timer, reported: None, at_once: ROWS_AT_FIRST, pacer };
     // A row counts half when it is read and half when it is written, so that the progress moves in both phases.
     loop {
-        let (failed, next) = load.read_page(from).await?;
+        let (failed, next) = driver.paced(load.read_page(from), 0).await?;
         from = next;
         if !driver.advance(&failed, done_before + load.rows / 2).await? {
             return Ok(PassEnd::TakenOver);
         }
-        while from.is_some() && load.spill_chunk().await {
+        while from.is_some() && driver.paced(load.spill_chunk(), 0).await {
             // Progress that stands still is taken for a stalled build.
             if !driver.advance(&[], driver.build.rows_done + 1).await? {
                 return Ok(PassEnd::TakenOver);
@@ -67,11 +68,7 @@ pub(super) async fn fill_pass(
         }
     }
     let entries = load.entries_left.max(1);
-    loop {
-        let (began, commits) = (Instant::now(), context.database.write_count());
-        let Some(left_out) = load.write_chunk().await? else { break };
-        let by_others = context.database.write_count().saturating_sub(commits + OWN_COMMITS);
-        rest_if_busy(began.elapsed(), by_others, timer).await;
+    while let Some(left_out) = driver.paced(load.write_chunk(), OWN_COMMITS).await? {
         let rows_left = (load.rows as f64 * load.entries_left as f64 / entries as f64 / 2.0) as u64;
         if !driver.advance(&left_out, done_before + load.rows - rows_left).await? {
             return Ok(PassEnd::TakenOver);
@@ -84,13 +81,18 @@ pub(super) async fn fill_pass(
     Ok(if driver.advance(&[], done_before + load.rows).await? { PassEnd::Advanced } else { PassEnd::TakenOver })
 }
 
-async fn rest_if_busy(worked: Duration, commits: u64, timer: &dyn Timer) {
-    if commits as f64 > BUSY_RATE * worked.as_secs_f64() {
-        timer.sleep(worked.min(STEP)).await;
-    }
-}
-
 impl Driver<'_> {
+    /// Does a piece of work that makes up to `own_commits` commits, and rests if others are writing.
+    async fn paced<T>(&mut self, work: impl Future<Output = T>, own_commits: u64) -> T {
+        let began = Instant::now();
+        let result = work.await;
+        let commits = self.context.database.write_count();
+        if let Some(rest) = self.pacer.rest_after(began.elapsed(), Instant::now(), commits, own_commits) {
+            self.timer.sleep(rest).await;
+        }
+        result
+    }
+
     /// Indexes `rows` under locks, and stores the progress when that is due. `false` if the build was taken over.
     async fn advance(&mut self, mut rows: &[(Placement, Bytes)], rows_done: u64) -> Result<bool, Error> {
         self.build.rows_done = self.build.rows_done.max(rows_done);

@@ -1,0 +1,64 @@
+//! Decides how long a bulk index build rests, so that other writers keep most of their throughput.
+//!
+//! While it works, a build keeps all replicas of the table busy at once. It therefore rests in proportion to the rate
+//! at which others commit. That rate is averaged over work and rest, because the work itself depresses it.
+
+use std::time::{Duration, Instant};
+
+/// Below this many commits per second, the build does not rest.
+const RATE_MIN: f64 = 20.0;
+/// At this rate, it rests for as long as it has worked.
+const RATE_OF_EQUAL_REST: f64 = 100.0;
+/// The longest rest, as a multiple of the work before it.
+const REST_FACTOR_MAX: f64 = 4.0;
+/// Well below the time after which a build is taken for stalled.
+const REST_MAX: Duration = Duration::from_secs(1);
+/// The time constant of the average, in seconds.
+const MEMORY: f64 = 0.5;
+
+/// The load beside one pass of a build.
+pub(super) struct Pacer {
+    /// When the commits were last counted, and their count then.
+    counted: (Instant, u64),
+    /// The commits of others per second.
+    rate: f64,
+}
+
+impl Pacer {
+    pub(super) fn new(now: Instant, commits: u64) -> Pacer {
+        Pacer { counted: (now, commits), rate: 0.0 }
+    }
+
+    /// The rest after a piece of work that has itself made up to `own` of the new `commits`.
+    pub(super) fn rest_after(&mut self, work: Duration, now: Instant, commits: u64, own: u64) -> Option<Duration> {
+        let (then, before) = std::mem::replace(&mut self.counted, (now, commits));
+        let by_others = commits.saturating_sub(before + own) as f64;
+        self.rate = (self.rate * MEMORY + by_others) / (MEMORY + (now - then).as_secs_f64());
+        let factor = (self.rate / RATE_OF_EQUAL_REST).min(REST_FACTOR_MAX);
+        (self.rate >= RATE_MIN).then(|| work.mul_f64(factor).min(REST_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The percentage of the time that a build works, beside a load that commits only while the build rests.
+    fn share_of_work(rate: f64, first_commits: u64) -> u32 {
+        const OWN: u64 = 9;
+        let (start, work, steps) = (Instant::now(), Duration::from_millis(100), 500);
+        let (mut pacer, mut now, mut commits) = (Pacer::new(start, 0), start, first_commits);
+        for _ in 0..steps {
+            (now, commits) = (now + work, commits + OWN);
+            let rest = pacer.rest_after(work, now, commits, OWN).unwrap_or_default();
+            (now, commits) = (now + rest, commits + (rate * rest.as_secs_f64()) as u64);
+        }
+        (100.0 * (work * steps).div_duration_f64(now - start)).round() as u32
+    }
+
+    #[test]
+    fn a_build_takes_a_fifth_of_the_time_beside_a_heavy_load_and_all_of_it_when_the_load_has_ended() {
+        assert_eq!([share_of_work(0.0, 0), share_of_work(0.0, 15), share_of_work(1000.0, 15)], [100, 100, 20]);
+        assert!((48..=55).contains(&share_of_work(200.0, 15)));
+    }
+}
