@@ -73,6 +73,8 @@ metrics! {
         TWO_PHASE_COMMITS: counter quorate_two_phase_commits_total()
             "Writing transactions that this instance committed in two phases, because they were large or used \
              several replica sets.";
+        BULK_LOADED: counter quorate_bulk_loaded_rows_total()
+            "Rows and index entries that restores and index builds on this instance loaded in sorted batches.";
         ERRORS: counter quorate_errors_total(sqlstate)
             "Failed statements, by SQLSTATE.";
         REFUSED_CONNECTIONS: counter quorate_refused_connections_total(sqlstate)
@@ -106,6 +108,8 @@ metrics! {
         FAILOVERS: counter quorate_failovers_total()
             "Times that this instance became a leader through a failover. Planned leadership transfers are not \
              counted.";
+        BACKUP_UPLOADED: counter quorate_backup_uploaded_bytes_total()
+            "Size of the backup chunks that this instance has written to backup locations, in bytes.";
         UNAVAILABLE_REPLICA_SETS: gauge quorate_database_unavailable_replica_sets(database)
             "Number of the database's replica sets that have no majority. 0 for a database that was unloaded on \
              purpose. While management is unavailable, it is derived from this instance's connections.";

@@ -4,8 +4,8 @@
 //! any later program. An incremental one has what differs from the one before it. It exists once its manifest does, which is written last.
 //!
 //! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order: `manifest` (what is stored), `seal`
-//! (each object's bytes), `location`, `cloud`, `repository`, `listing` and `origins` (where), `take`, `restore`, and
-//! then `check`, `expiry` and `maintenance`.
+//! (each object's bytes), `location`, `cloud`, `repository`, `listing` and `origins` (where), `take`, `upload`,
+//! `restore`, and then `check`, `expiry` and `maintenance`.
 
 mod check;
 mod cloud;
@@ -22,15 +22,17 @@ mod seal;
 mod take;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use async_trait::async_trait;
 
 pub use error::Error;
 pub use expiry::{Keep, Losses};
 pub use manifest::{Epoch, Manifest, Name, Origin, Record};
-pub use repository::Repository;
+pub use repository::{Repository, uploaded_bytes};
 pub use restore::{Chain, Destination};
 pub use take::{Kind, Source, Taker, View};
+pub use upload::{Assignment, Replicas, Uploaded};
 
 /// Whoever watches a backup or a restore, and may hold it back.
 #[async_trait]

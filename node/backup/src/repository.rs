@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -31,6 +32,18 @@ const PROBE: &str = "probe";
 /// A failed read is retried this often, unless it has already taken [`RETRY_TIME`].
 const RETRIES: usize = 2;
 const RETRY_TIME: Duration = Duration::from_secs(10);
+
+static UPLOADED_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// The size of all chunks that this process has written.
+pub fn uploaded_bytes() -> u64 {
+    UPLOADED_BYTES.load(Ordering::Relaxed)
+}
+
+/// A new name for a chunk of the backup with this sequence number.
+pub(crate) fn chunk_name(sequence: u64) -> String {
+    format!("{sequence:010}-{:016x}", rand::random::<u64>())
+}
 
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
@@ -170,12 +183,22 @@ impl Repository {
         .await
     }
 
-    /// Writes a chunk of the backup with this sequence number.
-    pub(crate) async fn put_chunk(&self, sequence: u64, records: Vec<Record>) -> Result<Chunk, Error> {
-        let (name, count) = (format!("{sequence:010}-{:016x}", rand::random::<u64>()), records.len() as u64);
+    /// Writes a chunk under a [new name](chunk_name).
+    pub(crate) async fn put_chunk(&self, name: String, records: Vec<Record>) -> Result<Chunk, Error> {
+        let count = records.len() as u64;
         let (hash, content) = aside(move || Ok(encode(&records)).map(|content| (xxh3_128(&content), content))).await?;
         let bytes = self.put(&format!("{CHUNKS}/{name}"), content).await?;
+        UPLOADED_BYTES.fetch_add(bytes, Ordering::Relaxed);
         Ok(Chunk { name, records: count, bytes, hash })
+    }
+
+    /// Whether chunks that another instance has written can be seen from here, each with its size.
+    pub(crate) async fn has_chunks(&self, chunks: &[Chunk]) -> bool {
+        let has = async |chunk: &Chunk| {
+            let object = self.location.store.head(&self.path(&format!("{CHUNKS}/{}", chunk.name))).await;
+            object.is_ok_and(|object| object.size == chunk.bytes)
+        };
+        futures::future::join_all(chunks.iter().map(has)).await.into_iter().all(|is_there| is_there)
     }
 
     pub(crate) async fn has(&self, name: Name) -> Result<bool, Error> {

@@ -82,6 +82,12 @@ impl Chain {
         self.manifests.last().expect("a chain has the backup that it is of")
     }
 
+    /// The number of records of the full backup, which a restore writes first.
+    #[must_use]
+    pub fn full_records(&self) -> u64 {
+        self.manifests.first().map_or(0, Manifest::records)
+    }
+
     /// Reads every byte that a restore would, and keeps none.
     ///
     /// # Errors

@@ -1,7 +1,8 @@
 //! Taking backups of a database that goes on serving.
 //!
 //! The epoch is held while it is read, and for an incremental backup the one before it too. A backup that takes long notes how far it is, so that whoever
-//! works for the same wish next goes on from there.
+//! works for the same wish next goes on from there. A backup of more than one chunk is divided among the
+//! [replicas](crate::upload).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,6 +10,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -17,13 +20,10 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::check::ChainCheck;
 use crate::maintenance::Maintenance;
 use crate::manifest::{Chunk, Epoch, Manifest, Origin, Record};
-use crate::repository::{CHUNKS, PENDING, Repository, encode};
+use crate::repository::{CHUNKS, PENDING, Repository, chunk_name, encode};
+use crate::upload::{Assignment, Gathered, Replicas, UPLOADS_MAX, Uploaded};
 use crate::{Error, Keep, Losses, Overseer};
 
-/// Keys and values of one chunk, in bytes.
-const CHUNK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 4 << 20 };
-/// Chunks that are on their way at once.
-const UPLOADS_MAX: usize = 4;
 /// Between two notes of how far a backup is, at least; and for each chunk that it has, since the note names them all.
 const NOTE_EVERY: (Duration, Duration) =
     (Duration::from_secs(if cfg!(test) { 0 } else { 1 }), Duration::from_micros(if cfg!(test) { 0 } else { 500 }));
@@ -95,11 +95,14 @@ struct Pending {
 }
 
 /// The chunks that one attempt at a backup has written.
-#[derive(Default)]
 struct Attempt {
     uploads: VecDeque<Upload>,
     /// Chunks that no stored progress record names, so that no later attempt would use them.
     unrecorded: Vec<String>,
+    /// Whether the backup has a progress record.
+    is_noted: bool,
+    /// When this attempt last wrote that record, or began.
+    noted: Instant,
 }
 
 /// Takes the backups of one wish. After an error it may be called again, and so may another for the same wish.
@@ -107,6 +110,7 @@ pub struct Taker<'a> {
     repository: &'a Repository,
     source: &'a dyn Source,
     overseer: &'a dyn Overseer,
+    replicas: Option<&'a dyn Replicas>,
     run: u64,
     kind: Kind,
     keep: Option<Keep>,
@@ -123,7 +127,14 @@ impl<'a> Taker<'a> {
         overseer: &'a dyn Overseer,
         (run, kind, keep): (u64, Kind, Option<Keep>),
     ) -> Self {
-        Taker { repository, source, overseer, run, kind, keep, last: None, maintenance: Maintenance::default() }
+        let maintenance = Maintenance::default();
+        Taker { repository, source, overseer, replicas: None, run, kind, keep, last: None, maintenance }
+    }
+
+    /// The same, with instances that upload their own rows.
+    #[must_use]
+    pub fn with_replicas(self, replicas: &'a dyn Replicas) -> Self {
+        Taker { replicas: Some(replicas), ..self }
     }
 
     /// Takes a backup, and gives it. A continuous one gives the last again while nothing has changed.
@@ -266,7 +277,7 @@ impl<'a> Taker<'a> {
         let rows = view.catalog();
         let catalog = match base.filter(|base| base.catalog.hash == xxh3_128(&encode(&rows))) {
             Some(base) => base.catalog.clone(),
-            None => self.repository.put_chunk(sequence, rows).await?,
+            None => self.repository.put_chunk(chunk_name(sequence), rows).await?,
         };
         let (full_bytes, between) = base.map(behind).unwrap_or_default();
         let manifest = Manifest {
@@ -288,13 +299,14 @@ impl<'a> Taker<'a> {
     /// Writes the rows that a backup lacks, and then its manifest. A failed attempt frees the space that it took.
     async fn fill(
         &self,
-        (mut pending, view, mut is_noted): (Pending, Box<dyn View + 'a>, bool),
+        (mut pending, view, is_noted): (Pending, Box<dyn View + 'a>, bool),
     ) -> Result<Manifest, Error> {
-        let (mut attempt, Manifest { catalog, sequence, .. }) = (Attempt::default(), &pending.manifest);
+        let mut attempt = Attempt { uploads: VecDeque::new(), unrecorded: Vec::new(), is_noted, noted: Instant::now() };
+        let Manifest { catalog, sequence, .. } = &pending.manifest;
         if !is_noted && catalog.name.starts_with(&format!("{sequence:010}-")) {
             attempt.unrecorded.push(catalog.name.clone());
         }
-        if let Err(error) = self.write_chunks(&mut pending, &*view, &mut attempt, &mut is_noted).await {
+        if let Err(error) = self.write_chunks(&mut pending, &*view, &mut attempt).await {
             self.clean_up(attempt).await;
             return Err(error);
         }
@@ -307,52 +319,118 @@ impl<'a> Taker<'a> {
             }
             return Err(error);
         }
-        if is_noted {
+        if attempt.is_noted {
             // The location may forbid deleting. The next backup ignores the record.
             drop(self.repository.delete(PENDING).await);
         }
         Ok(pending.manifest)
     }
 
-    async fn write_chunks(
+    async fn write_chunks(&self, pending: &mut Pending, view: &dyn View, attempt: &mut Attempt) -> Result<(), Error> {
+        self.overseer.begin(&pending.manifest.epoch, pending.manifest.records(), None);
+        if let Some(replicas) = self.replicas {
+            // Most increments end within their first chunk, which has the rows of all replica sets.
+            self.upload_here(pending, view, attempt, 1).await?;
+            self.delegate(replicas, pending, attempt).await?;
+        }
+        self.upload_here(pending, view, attempt, usize::MAX).await
+    }
+
+    /// Reads and uploads up to `chunks_left` chunks.
+    async fn upload_here(
         &self,
         pending: &mut Pending,
         view: &dyn View,
         attempt: &mut Attempt,
-        is_noted: &mut bool,
+        mut chunks_left: usize,
     ) -> Result<(), Error> {
-        self.overseer.begin(&pending.manifest.epoch, pending.manifest.records(), None);
-        let (mut cursor, mut noted) = (pending.cursor.clone(), Instant::now());
+        let mut cursor = pending.cursor.clone();
         loop {
-            while let Some(from) = cursor.take_if(|_| attempt.uploads.len() < UPLOADS_MAX) {
-                let records;
-                (records, cursor) = self.gather(view, pending.since.as_ref(), from).await?;
-                if !records.is_empty() {
-                    let (repository, sequence) = (self.repository.clone(), pending.manifest.sequence);
-                    let upload = tokio::spawn(async move { repository.put_chunk(sequence, records).await });
+            while let Some(from) = cursor.take_if(|_| attempt.uploads.len() < UPLOADS_MAX && chunks_left > 0) {
+                let mut gathered = Gathered::new(from);
+                while gathered.read_page(view, pending.since.as_ref()).await? {
+                    self.overseer.pace(0, 0).await;
+                }
+                (cursor, chunks_left) = (gathered.cursor, chunks_left - 1);
+                if !gathered.records.is_empty() {
+                    let (repository, name) = (self.repository.clone(), chunk_name(pending.manifest.sequence));
+                    let upload = tokio::spawn(async move { repository.put_chunk(name, gathered.records).await });
                     attempt.uploads.push_back((AbortOnDropHandle::new(upload), cursor.clone()));
                 }
             }
-            let Some((upload, behind)) = attempt.uploads.pop_front() else { return Ok(()) };
-            let chunk = upload.await??;
-            let (rows, bytes) = (chunk.records, chunk.bytes);
-            attempt.unrecorded.push(chunk.name.clone());
-            pending.manifest.chunks.push(chunk);
-            pending.cursor = behind;
-            let chunks = u32::try_from(pending.manifest.chunks.len()).unwrap_or(u32::MAX);
-            if noted.elapsed() >= NOTE_EVERY.0 + NOTE_EVERY.1 * chunks {
-                // The record only saves work after a failure, and the location may forbid overwriting it.
-                if self.repository.put(PENDING, encode(pending)).await.is_ok() {
-                    attempt.unrecorded.clear();
-                }
-                (*is_noted, noted) = (true, Instant::now());
-            }
-            self.overseer.pace(rows, bytes).await;
+            let Some((upload, behind)) = attempt.uploads.pop_front() else {
+                pending.cursor = cursor;
+                return Ok(());
+            };
+            self.record(vec![upload.await??], behind, pending, attempt).await;
         }
     }
 
+    /// Has the replicas upload their rows. Afterwards the cursor has those of the instances that have failed.
+    async fn delegate(
+        &self,
+        replicas: &dyn Replicas,
+        pending: &mut Pending,
+        attempt: &mut Attempt,
+    ) -> Result<(), Error> {
+        let Some(mut shares) = pending.cursor.as_deref().map(|cursor| replicas.divide(cursor)).transpose()? else {
+            return Ok(());
+        };
+        let (sequence, epoch, since) =
+            (pending.manifest.sequence, pending.manifest.epoch.clone(), pending.since.clone());
+        let probe = self.repository.put_chunk(chunk_name(sequence), Vec::new()).await?;
+        let assign = |instance: u32, cursor: &[u8]| {
+            self.assign(replicas, instance, Assignment::new(sequence, &epoch, since.as_ref(), cursor.to_vec(), &probe))
+        };
+        let mut assigned = FuturesUnordered::from_iter(shares.iter().map(|(instance, share)| assign(*instance, share)));
+        while let Some(ended) = assigned.next().await {
+            let Some((instance, Uploaded { chunks, cursor })) = ended else { continue };
+            match cursor {
+                Some(cursor) => shares.insert(instance, cursor),
+                None => shares.remove(&instance),
+            };
+            let behind = (!shares.is_empty()).then(|| replicas.unite(&shares)).transpose()?;
+            self.record(chunks, behind, pending, attempt).await;
+            assigned.extend(shares.get(&instance).map(|share| assign(instance, share)));
+        }
+        self.discard(vec![probe.name.clone()]).await;
+        Ok(())
+    }
+
+    async fn assign(&self, replicas: &dyn Replicas, instance: u32, assignment: Assignment) -> Option<(u32, Uploaded)> {
+        if let Some(uploaded) = replicas.upload(instance, &assignment).await
+            && self.repository.has_chunks(&uploaded.chunks).await
+        {
+            return Some((instance, uploaded));
+        }
+        self.discard(assignment.names).await;
+        None
+    }
+
+    /// Adds uploaded chunks to a backup, which goes on at `behind`.
+    async fn record(&self, chunks: Vec<Chunk>, behind: Option<Vec<u8>>, pending: &mut Pending, attempt: &mut Attempt) {
+        let (rows, bytes) = chunks.iter().fold((0, 0), |(rows, bytes), it| (rows + it.records, bytes + it.bytes));
+        attempt.unrecorded.extend(chunks.iter().map(|chunk| chunk.name.clone()));
+        pending.manifest.chunks.extend(chunks);
+        pending.cursor = behind;
+        let chunks = u32::try_from(pending.manifest.chunks.len()).unwrap_or(u32::MAX);
+        if attempt.noted.elapsed() >= NOTE_EVERY.0 + NOTE_EVERY.1 * chunks {
+            // The record only saves work after a failure, and the location may forbid overwriting it.
+            if self.repository.put(PENDING, encode(pending)).await.is_ok() {
+                attempt.unrecorded.clear();
+            }
+            (attempt.is_noted, attempt.noted) = (true, Instant::now());
+        }
+        self.overseer.pace(rows, bytes).await;
+    }
+
+    /// Deletes chunks that no backup needs, as far as the location allows.
+    async fn discard(&self, names: Vec<String>) {
+        drop(tokio::time::timeout(CLEANUP_TIME, self.repository.delete_all(CHUNKS, names)).await);
+    }
+
     /// Deletes the unrecorded chunks of a failed attempt, as far as the location allows.
-    async fn clean_up(&self, Attempt { uploads, mut unrecorded }: Attempt) {
+    async fn clean_up(&self, Attempt { uploads, mut unrecorded, .. }: Attempt) {
         let deletion = async {
             for (upload, _) in uploads {
                 unrecorded.extend(upload.await.ok().and_then(Result::ok).map(|chunk| chunk.name));
@@ -360,26 +438,6 @@ impl<'a> Taker<'a> {
             self.repository.delete_all(CHUNKS, unrecorded).await
         };
         drop(tokio::time::timeout(CLEANUP_TIME, deletion).await);
-    }
-
-    /// The records of one chunk, and the cursor behind them.
-    async fn gather(
-        &self,
-        view: &dyn View,
-        since: Option<&Epoch>,
-        mut cursor: Vec<u8>,
-    ) -> Result<(Vec<Record>, Option<Vec<u8>>), Error> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        loop {
-            let (page, next) = view.page(since, &cursor).await?;
-            bytes += page.iter().map(Record::weight).sum::<usize>();
-            records.extend(page);
-            match next {
-                Some(next) if bytes < CHUNK_BYTES => cursor = next,
-                next => return Ok((records, next)),
-            }
-            self.overseer.pace(0, 0).await;
-        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod faults;
+mod replicas;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -27,6 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::databases::KnownDatabases;
 use super::distributor::Meter;
 use super::panics;
+use super::uploads::Leaders;
 use crate::management::group::{ManagementGroup, now_ms};
 use crate::management::seat::Seat;
 
@@ -267,7 +268,7 @@ impl Errand {
                 let chain = Chain::of(&repository, name_of(backup)?).await?;
                 match wish.work {
                     JobKind::Verify(_) => chain.verify(self).await?,
-                    _ => chain.restore(&RestoreDestination::new(&self.database, chain.newest()), self).await?,
+                    _ => chain.restore(&RestoreDestination::new(&self.database, &chain), self).await?,
                 }
                 return Ok(self.good(chain.newest()));
             }
@@ -276,7 +277,12 @@ impl Errand {
             chains: wish.keep.unwrap_or(1) as usize,
             time: Duration::from_secs(wish.keep_seconds.unwrap_or(0)),
         });
+        let leaders =
+            Leaders { database: &self.database, name: &self.name, place: &wish.place, repository: &repository };
         let mut taker = Taker::new(&repository, &source, self, (self.job.run, kind, keep));
+        if self.manager.last_known().level >= Feature::ReplicaUploads.level() {
+            taker = taker.with_replicas(&leaders);
+        }
         let (mut reported, mut described): (Option<Instant>, _) = (None, None);
         loop {
             let (began, began_ms) = (Instant::now(), now_ms());

@@ -29,6 +29,7 @@ mod port;
 mod roles;
 mod runtimes;
 mod spill;
+mod uploads;
 mod verify;
 mod watchdog;
 
@@ -586,6 +587,9 @@ impl Instance {
             runtime: runtime.clone(),
         };
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
+        let uploads =
+            uploads::Receiver { databases: self.databases.downgrade(), runtime, repositories: Arc::default() };
+        self.peers.register(uploads::SERVICE, Arc::new(uploads));
         let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
         self.peers.register(quorate_data::GATEWAY_SERVICE, Arc::new(questions));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));

@@ -1,5 +1,6 @@
 //! A backup is one moment of a running database, and brings it back into another grid, whatever fails on the way.
 
+mod bulk;
 mod disasters;
 mod names;
 

@@ -22,6 +22,29 @@ pub(super) async fn get_from_host(host: &str, address: &str, path: &str) -> anyh
     Ok((head[9..12].parse()?, body.to_owned()))
 }
 
+/// Restarts all instances with an HTTP port, and returns its address for each.
+pub(super) async fn listen(grid: &mut Grid) -> Vec<String> {
+    let addresses = Vec::from_iter((0..grid.size()).map(|_| format!("127.0.0.1:{}", grid.port())));
+    for (number, address) in (1..).zip(&addresses) {
+        grid.configure(number, "http_listen", address);
+        grid.kill(number);
+        grid.restart(number);
+    }
+    grid.settled().await;
+    addresses
+}
+
+/// The sum of a metric's samples at each of the addresses.
+pub(super) async fn metric(addresses: &[String], name: &str) -> anyhow::Result<Vec<u64>> {
+    let mut sums = Vec::new();
+    for address in addresses {
+        let text = get(address, "/metrics").await?.1;
+        let samples = text.lines().filter(|line| line.split([' ', '{']).next() == Some(name));
+        sums.push(samples.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum());
+    }
+    Ok(sums)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
     let mut grid = Grid::start().await;

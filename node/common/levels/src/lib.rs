@@ -141,4 +141,6 @@ features! {
     PartitionedReferences = 4,
     /// Tables that inherit from others, and NO INHERIT checks.
     Inheritance = 4,
+    /// The leaders of replica sets upload their own backup chunks.
+    ReplicaUploads = 4,
 }

@@ -4,24 +4,27 @@
 //! distribution map. Transaction records and change records are omitted: they mean nothing in another grid.
 //!
 //! A restore writes in single-set transactions. Each also advances the set's progress row, so a superseded restore
-//! finds the row ahead of it and writes nothing.
+//! finds the row ahead of it and writes nothing. Most rows of the full backup are loaded ahead of these transactions in
+//! sorted batches (rule 29, bulk backfill), which the same row guards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::try_join_all;
-use quorate_backup::{self as backup, Destination, Error, Manifest, Origin, Record, Source, View};
+use futures::future::{BoxFuture, try_join_all};
+use quorate_backup::{self as backup, Chain, Destination, Error, Origin, Record, Source, View};
+use quorate_levels::Feature;
 use quorate_sql::catalog::Description;
 use quorate_sql::error::SqlState;
 use quorate_sql::storage::Placement;
 use quorate_sql::storage::changes::STORAGE_IDS;
 use quorate_txn::clock::Timestamp;
 use quorate_txn::coordinator::{Options, Transaction, TxnError};
-use quorate_txn::protocol::{Change, Epoch, SetId};
+use quorate_txn::protocol::{Change, Epoch, SetId, Write, is_system_key};
+use quorate_txn::traits::Sets as _;
 
 use crate::database::errors::require_disk_space;
 use crate::database::state::DatabaseState;
@@ -36,6 +39,8 @@ const SETS_AT_ONCE: usize = 4;
 /// stall the apply loop.
 const BATCH_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = 64;
+/// Fewer rows are not worth sorted batches. A leader cannot remember many more recent keys than the upper bound.
+const SORTED_ROWS: Range<usize> = 256..16 << 10;
 /// The position of a set whose restore is complete.
 const RESTORED: u64 = u64::MAX;
 
@@ -92,9 +97,47 @@ impl Source for BackupSource<'_> {
     }
 
     async fn view(&self, epoch: &backup::Epoch) -> Result<Box<dyn View + '_>, Error> {
+        self.database.view_at(epoch).await
+    }
+}
+
+/// The sets that a backup has yet to read, each with its resume key.
+type Cursor = Vec<(SetId, Bytes)>;
+
+fn encode_cursor(cursor: &Cursor) -> Vec<u8> {
+    postcard::to_stdvec(cursor).expect("numbers and bytes can be serialised")
+}
+
+/// If another version wrote the cursor, the backup restarts.
+fn decode_cursor(bytes: &[u8]) -> Result<Cursor, Error> {
+    postcard::from_bytes(bytes).map_err(|_| Error::EpochGone)
+}
+
+impl Database {
+    /// The database at an epoch that is held for a backup.
+    pub fn view_at(&self, epoch: &backup::Epoch) -> BoxFuture<'_, Result<Box<dyn View + '_>, Error>> {
         let backup::Epoch { number, at, time_ms, sets } = epoch.clone();
-        let (inner, epoch) = (&*self.database.inner, Epoch { number, at: Timestamp(at), time_ms, sets });
-        Ok(Box::new(AtEpoch { inner, known: inner.known_at(&epoch).await.map_err(failed)?, epoch }))
+        let (inner, epoch) = (&*self.inner, Epoch { number, at: Timestamp(at), time_ms, sets });
+        Box::pin(async move {
+            let known = inner.known_at(&epoch).await.map_err(failed)?;
+            Ok(Box::new(AtEpoch { inner, known, epoch }) as Box<dyn View>)
+        })
+    }
+
+    /// See [`backup::Replicas::divide`]. Each set goes to the instance that leads it, where its rows are read.
+    pub fn divide_backup(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error> {
+        let (router, mut shares) = (&self.inner.router, BTreeMap::<u32, Cursor>::new());
+        for (set, key) in decode_cursor(cursor)? {
+            let leader = router.leader_instance(set).unwrap_or(router.peers().identity().instance);
+            shares.entry(leader).or_default().push((set, key));
+        }
+        Ok(shares.iter().map(|(instance, share)| (*instance, encode_cursor(share))).collect())
+    }
+
+    /// See [`backup::Replicas::unite`].
+    pub fn unite_backup(cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error> {
+        let shares = cursors.values().map(|cursor| decode_cursor(cursor)).collect::<Result<Vec<_>, _>>()?;
+        Ok(encode_cursor(&shares.concat()))
     }
 }
 
@@ -164,7 +207,6 @@ impl View for AtEpoch<'_> {
         ids.map(|id| range_of(*id)).map(|(start, end)| start..end).collect()
     }
 
-    /// The cursor lists the remaining sets, each with its resume key.
     async fn page(
         &self,
         since: Option<&backup::Epoch>,
@@ -173,10 +215,9 @@ impl View for AtEpoch<'_> {
         if self.inner.router.any_ended(&self.epoch.sets) {
             return Err(Error::EpochGone);
         }
-        let mut left: Vec<(SetId, Bytes)> = match cursor {
+        let mut left: Cursor = match cursor {
             [] => self.epoch.sets.iter().map(|set| (*set, Bytes::new())).collect(),
-            // Another version wrote the cursor, so the backup restarts.
-            cursor => postcard::from_bytes(cursor).map_err(|_| Error::EpochGone)?,
+            cursor => decode_cursor(cursor)?,
         };
         let (now, since) =
             (Vec::from_iter(left.drain(..SETS_AT_ONCE.min(left.len()))), since.map(|since| Timestamp(since.at)));
@@ -186,9 +227,12 @@ impl View for AtEpoch<'_> {
             records.extend(page);
             left.extend(resume.map(|resume| (set, resume)));
         }
-        let cursor = || postcard::to_stdvec(&left).expect("numbers and bytes can be serialised");
-        Ok((records, (!left.is_empty()).then(cursor)))
+        Ok((records, (!left.is_empty()).then(|| encode_cursor(&left))))
     }
+}
+
+fn progress_row(position: u64) -> Bytes {
+    Bytes::copy_from_slice(&position.to_be_bytes())
 }
 
 /// A database that was created for one restore and still has its initial distribution map.
@@ -196,18 +240,23 @@ pub struct RestoreDestination<'a> {
     inner: &'a DatabaseState,
     /// The routing version of the backed-up database.
     layout: u64,
+    /// The number of records of the full backup, which come first. Their keys are new, unlike most of the others.
+    full_records: u64,
 }
+
+/// A record with its number in the backup.
+type Numbered = (u64, Record);
 
 impl<'a> RestoreDestination<'a> {
     /// Restored rows get timestamps above all timestamps in the backup.
-    pub fn new(database: &'a Database, backup: &Manifest) -> Self {
-        Self::at(database, &backup.epoch, backup.layout)
+    pub fn new(database: &'a Database, chain: &Chain) -> Self {
+        Self { full_records: chain.full_records(), ..Self::at(database, &chain.newest().epoch, chain.newest().layout) }
     }
 
     /// The same for rows that are read from another database at `epoch`.
     pub(crate) fn at(database: &'a Database, epoch: &backup::Epoch, layout: u64) -> Self {
         database.inner.coordinator.come_after(Timestamp(epoch.at));
-        RestoreDestination { inner: &database.inner, layout }
+        RestoreDestination { inner: &database.inner, layout, full_records: u64::MAX }
     }
 
     async fn position_of(set: SetId, txn: &mut Transaction) -> Result<u64, TxnError> {
@@ -225,16 +274,55 @@ impl<'a> RestoreDestination<'a> {
             for Record { key, value, .. } in records {
                 txn.put(*set, key.clone(), value.clone(), false).await?;
             }
-            txn.put(*set, restored_key(), Some(Bytes::copy_from_slice(&end.to_be_bytes())), false).await?;
+            txn.put(*set, restored_key(), Some(progress_row(end)), false).await?;
         }
         txn.commit().await.map(drop)
     }
 
-    async fn write_to(&self, set: SetId, records: &[(u64, Record)], end: u64) -> Result<(), TxnError> {
+    /// A transaction that has read the set's position, and that position. The progress row is created if need be.
+    async fn guard(&self, set: SetId) -> Result<(Transaction, u64), TxnError> {
+        let begin = || self.inner.coordinator.begin(Options::default());
+        let mut txn = begin();
+        if txn.get(set, &[restored_key()]).await?.pop().flatten().is_none() {
+            txn.put(set, restored_key(), Some(progress_row(0)), false).await?;
+            txn.commit().await?;
+            txn = begin();
+        }
+        let position = Self::position_of(set, &mut txn).await?;
+        Ok((txn, position))
+    }
+
+    /// Loads rows of the full backup in sorted batches. Returns the numbers of the records that are done.
+    async fn load_sorted(&self, set: SetId, records: &[&Numbered]) -> Result<BTreeSet<u64>, TxnError> {
+        let is_new = |(number, record): &&Numbered| *number < self.full_records && !is_system_key(&record.key);
+        let (mut rows, mut done) = (Vec::from_iter(records.iter().copied().filter(is_new)), Vec::new());
+        if rows.len() < SORTED_ROWS.start || self.inner.feature_level() < Feature::Descriptors.level() {
+            return Ok(BTreeSet::new());
+        }
+        let (txn, position) = self.guard(set).await?;
+        // The set may have applied, and since forgotten, the deletion of a row below its position.
+        rows.retain(|(number, _)| *number >= position);
+        rows.sort_by(|(_, a), (_, b)| a.key.cmp(&b.key));
+        rows.dedup_by(|(_, later), (_, earlier)| later.key == earlier.key);
+        for rows in rows.chunks(SORTED_ROWS.end) {
+            let write = |(_, it): &&Numbered| Write { key: it.key.clone(), value: it.value.clone(), insert: true };
+            let (guard, writes) = ((restored_key(), progress_row(position)), rows.iter().map(write).collect());
+            let left_out = match txn.backfill(guard, [(set, writes)]).await {
+                Ok(left_out) => BTreeSet::from_iter(left_out.into_iter().map(|write| write.key)),
+                // The transactions that follow find out whether another restore has overtaken this one.
+                Err(TxnError::Retry { .. }) => break,
+                Err(error) => return Err(error),
+            };
+            done.extend(rows.iter().filter(|(_, it)| !left_out.contains(&it.key)).map(|(number, _)| *number));
+        }
+        Ok(done.into_iter().collect())
+    }
+
+    async fn write_to(&self, set: SetId, records: &[Numbered], end: u64) -> Result<(), TxnError> {
         let (map, mut batch, mut bytes) = (&self.inner.first_map, Vec::new(), 0);
-        for (number, record) in
-            records.iter().filter(|(_, record)| record.slot.is_none_or(|slot| map.owner(slot) == set))
-        {
+        let own = Vec::from_iter(records.iter().filter(|(_, it)| it.slot.is_none_or(|slot| map.owner(slot) == set)));
+        let done = self.load_sorted(set, &own).await?;
+        for (number, record) in own.into_iter().filter(|(number, _)| !done.contains(number)) {
             if bytes >= BATCH_BYTES {
                 self.advance(&[set], &std::mem::take(&mut batch), *number).await?;
                 bytes = 0;

@@ -10,10 +10,16 @@ pub struct Total(AtomicU64);
 pub static ONE_PHASE_COMMITS: Total = Total(AtomicU64::new(0));
 /// Commits that were prepared first, because they involved several sets or had staged writes.
 pub static TWO_PHASE_COMMITS: Total = Total(AtomicU64::new(0));
+/// Rows and index entries that were loaded in sorted batches.
+pub static BULK_LOADED: Total = Total(AtomicU64::new(0));
 
 impl Total {
     pub(crate) fn count(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.add(1);
+    }
+
+    pub(crate) fn add(&self, count: usize) {
+        self.0.fetch_add(count as u64, Ordering::Relaxed);
     }
 
     /// The count so far.

@@ -1,4 +1,4 @@
-//! Sends index entries that were derived from a transaction's snapshot to their sets (rule 29, bulk backfill).
+//! Sends sorted index entries, or the rows of a restore, to their sets (rule 29, bulk backfill).
 //!
 //! Each batch is a transaction of its own, in one set. Sending it again is harmless, so nobody has to find out what
 //! became of a lost one.
@@ -14,6 +14,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::SetLink;
 use crate::coordinator::shared::{Backoff, Shared, unexpected};
+use crate::coordinator::totals;
 use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
 
 /// Bounds of one batch. Its apply delays the set's other commits by a few milliseconds.
@@ -82,6 +83,7 @@ async fn send(
         let request = Backfill { txn: id.txn(), snapshot, guard: guard.clone(), writes: Arc::clone(&writes) };
         match shared.ask(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
             Ok(Reply::Backfilled { left_out }) => {
+                totals::BULK_LOADED.add(writes.len().saturating_sub(left_out.len()));
                 let left_out: Option<_> = left_out.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
                 return left_out.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
             }

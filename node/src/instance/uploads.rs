@@ -1,0 +1,122 @@
+//! Both ends of the request by which the active manager has an instance upload backup chunks.
+//!
+//! Each instance uploads the replica sets that it leads, with its own credentials and key file. A failure is no error
+//! of the job: the manager then uploads those sets itself.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_backup::{Assignment, Error, Replicas, Repository, Uploaded};
+use quorate_data::Database;
+use quorate_management::DatabaseNumber;
+use quorate_management::model::backup::BackupLocation;
+use quorate_raft::FIRST_FREE_SERVICE;
+use quorate_raft::peers::{Class, Identity, Service};
+use serde::{Deserialize, Serialize};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::backups::open;
+use super::databases::KnownDatabases;
+
+pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 8;
+
+/// The time for one assignment. The manager waits a little longer, so that the instance has given up by then.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = UPLOAD_TIMEOUT.saturating_add(Duration::from_secs(5));
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    database: DatabaseNumber,
+    place: BackupLocation,
+    assignment: Assignment,
+}
+
+async fn carry_out(assignment: &Assignment, repository: &Repository, database: &Database) -> Result<Uploaded, Error> {
+    assignment.carry_out(repository, &*database.view_at(&assignment.epoch).await?).await
+}
+
+/// The manager's end, for one job.
+pub(super) struct Leaders<'a> {
+    pub(super) database: &'a Database,
+    pub(super) name: &'a str,
+    pub(super) place: &'a BackupLocation,
+    pub(super) repository: &'a Repository,
+}
+
+impl Leaders<'_> {
+    async fn ask(&self, instance: u32, assignment: &Assignment) -> anyhow::Result<Uploaded> {
+        let peers = self.database.router().peers();
+        if instance == peers.identity().instance {
+            return Ok(carry_out(assignment, self.repository, self.database).await?);
+        }
+        let request =
+            Request { database: self.database.number(), place: self.place.clone(), assignment: assignment.clone() };
+        let call = peers.call(instance, Class::Bulk, SERVICE, postcard::to_stdvec(&request)?.into());
+        Ok(postcard::from_bytes(&tokio::time::timeout(RESPONSE_TIMEOUT, call).await??)?)
+    }
+}
+
+#[async_trait]
+impl Replicas for Leaders<'_> {
+    fn divide(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error> {
+        self.database.divide_backup(cursor)
+    }
+
+    fn unite(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error> {
+        Database::unite_backup(cursors)
+    }
+
+    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<Uploaded> {
+        let note = |error: &anyhow::Error| {
+            let (database, why) = (self.name, error.to_string());
+            tracing::info!(
+                database,
+                instance,
+                ?why,
+                "an instance cannot upload its part of a backup; the manager will"
+            );
+        };
+        self.ask(instance, assignment).await.inspect_err(note).ok()
+    }
+}
+
+/// The repositories of the attempts in progress, by database. Opening one builds clients and fetches credentials.
+type Repositories = Mutex<BTreeMap<DatabaseNumber, (String, Repository)>>;
+
+/// The other end.
+pub(super) struct Receiver {
+    pub(super) databases: Weak<KnownDatabases>,
+    /// Where rows are read: not beside consensus.
+    pub(super) runtime: tokio::runtime::Handle,
+    pub(super) repositories: Arc<Repositories>,
+}
+
+async fn serve(message: Bytes, databases: Weak<KnownDatabases>, open_ones: Arc<Repositories>) -> anyhow::Result<Bytes> {
+    let Request { database: number, place, assignment } = postcard::from_bytes(&message)?;
+    let database = databases.upgrade().and_then(|databases| databases.by_number(number));
+    let database = database.ok_or_else(|| anyhow::anyhow!("the database is not known here"))?;
+    let kept = open_ones.lock().remove(&number).filter(|(attempt, _)| attempt == assignment.attempt());
+    let repository = match kept {
+        Some((_, repository)) => repository,
+        None => open(&place).await?,
+    };
+    let uploaded = carry_out(&assignment, &repository, &database).await?;
+    if !uploaded.is_last() {
+        open_ones.lock().insert(number, (assignment.attempt().to_owned(), repository));
+    }
+    Ok(postcard::to_stdvec(&uploaded)?.into())
+}
+
+impl Service for Receiver {
+    fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let work = serve(message, self.databases.clone(), self.repositories.clone());
+        let work = AbortOnDropHandle::new(self.runtime.spawn(work));
+        let response = async move { tokio::time::timeout(UPLOAD_TIMEOUT, work).await?? };
+        Box::pin(async move { response.await.map_err(|error| error.to_string()) })
+    }
+}
