@@ -45,6 +45,9 @@ metrics! {
             "Memory that counts against memory_limit, in bytes.";
         MEMORY_LIMIT: gauge quorate_memory_limit_bytes()
             "The configured or default memory_limit, in bytes.";
+        STORE_OVERHEAD: gauge quorate_store_overhead_bytes()
+            "Estimate of the memory that the stores of the instance's elements take even while idle, in bytes. The \
+             block cache shrinks by this amount, but at most by half.";
         RESIDENT_MEMORY: gauge process_resident_memory_bytes()
             "Resident memory of the process, in bytes.";
         CPU: counter process_cpu_seconds_total()

@@ -118,6 +118,11 @@ impl Elements {
         &self.context.disk
     }
 
+    /// See [`quorate_txn::store::StoreMemory::overhead_bytes`].
+    pub fn store_overhead_bytes(&self) -> usize {
+        self.context.memory.overhead_bytes()
+    }
+
     /// A counter that rises whenever a status changes.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()

@@ -5,6 +5,7 @@
 //! RocksDB names the file it is about; none is repaired here: the element is rebuilt from its peers.
 
 mod cursor;
+mod overhead;
 mod reclaim;
 mod row_cache;
 mod scan;
@@ -27,6 +28,7 @@ use rocksdb::{
 };
 
 use self::cursor::RocksCursor;
+use self::overhead::{Overhead, Reservation};
 use self::row_cache::{CachedRows, RowCache};
 use self::sweep::Sweep;
 use super::StoreError;
@@ -66,8 +68,12 @@ const MANIFEST_STEP_BYTES: usize = 64 << 10;
 /// RocksDB compacts a file with this share of tombstones into the next level.
 const TOMBSTONE_SHARE: f64 = 0.4;
 
-/// Buckets of a write buffer of older versions: about one for two versions when it is full.
-const HISTORY_BUCKETS: usize = 64 << 10;
+/// Buckets of a write buffer of older versions: about one for eight versions when it is full. An idle store needs
+/// their memory too.
+const HISTORY_BUCKETS: usize = 16 << 10;
+
+/// Write buffers grow by so many bytes. Blocks are small, since most buffers stay nearly empty.
+const ARENA_BLOCK_BYTES: usize = 32 << 10;
 
 /// So many keys are worth an iterator. It may pass as many that nobody has asked for, and [`WALK_SPARSE`] more for each that was.
 const WALK_LEAST: usize = 32;
@@ -78,6 +84,7 @@ const WALK_SPARSE: usize = 4;
 pub struct StoreMemory {
     cache: Cache,
     cache_bytes: usize,
+    overhead: Arc<Overhead>,
     rows: Arc<RowCache>,
     write_buffer_bytes: usize,
     open_files: i32,
@@ -94,15 +101,22 @@ impl StoreMemory {
     /// A block cache, index and filter blocks included, of `cache_bytes` for all, a quarter as much for single rows, and write buffers of about
     /// `write_buffer_bytes` for each; up to three times that while they are flushed more slowly than they are filled.
     pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
+        // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
+        let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
         StoreMemory {
-            // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
-            cache: Cache::new_hyper_clock_cache(cache_bytes, 0),
+            overhead: Arc::new(Overhead::new(cache.clone(), cache_bytes)),
+            cache,
             cache_bytes,
             rows: Arc::new(RowCache::new(cache_bytes / ROW_CACHE_SHARE)),
             write_buffer_bytes,
             open_files: 256,
             file_bytes: FILE_BYTES.1,
         }
+    }
+
+    /// About how many bytes the open stores take even while they are idle. The block cache gives way to them.
+    pub fn overhead_bytes(&self) -> usize {
+        self.overhead.bytes()
     }
 
     /// The same, with stores that keep so many files open each instead of 256.
@@ -137,6 +151,7 @@ pub(crate) struct RocksKv {
     sweep: Sweep,
     bytes_since_flush: AtomicUsize,
     has_full_filters: AtomicBool,
+    _reservation: Reservation,
     /// Dropped after `db`.
     open_files: Arc<()>,
 }
@@ -230,6 +245,8 @@ impl RocksKv {
         threads.set_high_priority_background_threads(FLUSH_THREADS);
         options.set_env(&threads);
         options.set_max_open_files(memory.open_files);
+        // RocksDB would start 15 threads for each family, whose few lasting allocations pin a memory page each.
+        options.set_max_file_opening_threads(1);
         // Shared out among RocksDB's 64 shards, a few files fill one for good, and any further file there is opened anew for each look-up.
         options.set_table_cache_num_shard_bits(0);
         options.set_keep_log_file_num(2);
@@ -238,7 +255,11 @@ impl RocksKv {
         options.set_stats_dump_period_sec(0);
         options.set_max_manifest_file_size(32 << 20);
         options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
-        let mut families = vec![ColumnFamilyDescriptor::new("default", Options::default())];
+        // It stays empty, but would get a block cache of its own.
+        let (mut unused, mut table) = (Options::default(), BlockBasedOptions::default());
+        table.set_block_cache(&memory.cache);
+        unused.set_block_based_table_factory(&table);
+        let mut families = vec![ColumnFamilyDescriptor::new("default", unused)];
         families.extend(Family::ALL.map(|family| {
             let options = family_options(family, memory, thresholds);
             ColumnFamilyDescriptor::new(family.name(), options)
@@ -258,6 +279,7 @@ impl RocksKv {
             sweep: Sweep::default(),
             bytes_since_flush: AtomicUsize::new(0),
             has_full_filters: AtomicBool::new(false),
+            _reservation: memory.overhead.reserve(),
             open_files: Arc::default(),
         })
     }
@@ -333,9 +355,9 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     options.set_disable_auto_compactions(quorate_platform::is_simulated());
     options.set_compression_type(DBCompressionType::Lz4);
     // A full buffer flushes all families, so none may fill up much before the others do; what all of them use together is bounded
-    // as well. Blocks are small, since most buffers stay nearly empty.
+    // as well.
     options.set_write_buffer_size(memory.write_buffer_bytes);
-    options.set_arena_block_size(128 << 10);
+    options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(5);
     options.set_target_file_size_base(memory.file_bytes);
     options.set_max_bytes_for_level_base(4 * memory.file_bytes);
@@ -653,6 +675,29 @@ mod tests {
         };
         let (quiet, busy) = (buffer_after(1000), buffer_after(2 * QUIET_BYTES));
         assert!(quiet < 200 << 10 && busy > 1 << 20 && !kv.is_flush_due(), "{quiet} and {busy} bytes");
+    }
+
+    #[test]
+    fn the_write_buffers_of_an_idle_store_are_small_and_the_cache_gives_way_to_it() {
+        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(3 << 20, 64 << 20));
+        let open =
+            |name| RocksKv::open(&folder.path().join(name), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
+        let (kv, mut batch) = (open("first"), Batch::default());
+        Family::ALL.into_iter().for_each(|family| batch.put(family, [1; 20], [1]));
+        kv.write(batch).unwrap();
+        let of_family = |family, name| kv.db.property_int_value_cf(kv.family(family), name).unwrap().unwrap();
+        let buffers = Family::ALL.map(|family| of_family(family, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE));
+        assert!(buffers.iter().sum::<u64>() < 300 << 10, "{buffers:?}");
+
+        let kib = || {
+            let cache = of_family(Family::Rows, rocksdb::properties::BLOCK_CACHE_CAPACITY);
+            (memory.overhead_bytes() >> 10, cache >> 10)
+        };
+        assert_eq!(kib(), (1024, 2048));
+        let second = open("second");
+        assert_eq!(kib(), (2048, 1536), "half of the cache stays");
+        drop(second);
+        assert_eq!(kib(), (1024, 2048));
     }
 
     #[test]

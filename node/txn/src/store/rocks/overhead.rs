@@ -1,0 +1,50 @@
+//! Accounts for the memory that an open store takes even while it is idle.
+//!
+//! The allocator does not count what RocksDB takes. So each store is charged a fixed amount, and the block cache
+//! shrinks by that much. No work is refused for it, and the cache keeps at least half of its size.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rocksdb::Cache;
+
+/// Empty write buffers, the metadata of column families, and the readers of a few files.
+const STORE_BYTES: usize = 1 << 20;
+
+/// The stores that share one block cache.
+pub(super) struct Overhead {
+    /// The cache, and the number of open stores.
+    state: Mutex<(Cache, usize)>,
+    /// The size of the cache without any store.
+    cache_bytes: usize,
+}
+
+/// The charge for one store, until it is dropped.
+pub(super) struct Reservation(Arc<Overhead>);
+
+impl Overhead {
+    pub(super) fn new(cache: Cache, cache_bytes: usize) -> Overhead {
+        Overhead { state: Mutex::new((cache, 0)), cache_bytes }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.state.lock().1 * STORE_BYTES
+    }
+
+    pub(super) fn reserve(self: &Arc<Self>) -> Reservation {
+        self.add_stores(1);
+        Reservation(self.clone())
+    }
+
+    fn add_stores(&self, count: isize) {
+        let (cache, stores) = &mut *self.state.lock();
+        *stores = stores.saturating_add_signed(count);
+        cache.set_capacity(self.cache_bytes - (*stores * STORE_BYTES).min(self.cache_bytes / 2));
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.add_stores(-1);
+    }
+}
