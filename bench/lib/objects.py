@@ -8,6 +8,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 
@@ -16,7 +17,9 @@ from local_grid import LocalGrid
 from peers import Connection
 
 RATIO_MAX = 2
-DATABASES, IDLE_MIB_MAX, IDLE_CORES_MAX = 100, 200, 0.05
+DATABASES, IDLE_MB_MAX, IDLE_CORES_MAX = 100, 200, 0.05
+# A new database logs for some seconds, and its store is flushed within the next 30.
+SETTLE_SECONDS = 50
 ROWS = 1_000_000
 
 
@@ -70,18 +73,18 @@ def schemas(grid: LocalGrid, connection: Connection) -> bool:
 
 def databases(grid: LocalGrid, connection: Connection) -> bool:
     def idle() -> tuple[float, float]:
-        time.sleep(35)
+        time.sleep(SETTLE_SECONDS)
         before = grid.cpu()
         time.sleep(30)
-        return (grid.cpu() - before) / 30, statistics.mean(grid.anonymous_mib())
+        return (grid.cpu() - before) / 30, statistics.mean(grid.anonymous_mib()) * 2**20 / 1e6
 
     before = idle()
-    for number in range(DATABASES):
-        connection.execute(f"CREATE DATABASE idle{number}")
-    cores, mib = (new - old for new, old in zip(idle(), before, strict=True))
-    print(f"{DATABASES} idle databases add {mib:.0f} MiB to an instance ({peers.verdict(mib < IDLE_MIB_MAX)})")
+    with ThreadPoolExecutor(2) as sessions:
+        list(sessions.map(grid.sql, (f"CREATE DATABASE idle{number}" for number in range(DATABASES))))
+    cores, mb = (new - old for new, old in zip(idle(), before, strict=True))
+    print(f"{DATABASES} idle databases add {mb:.0f} MB to an instance ({peers.verdict(mb < IDLE_MB_MAX)})")
     print(f"They add {cores:.1%} of a core to the grid ({peers.verdict(cores < IDLE_CORES_MAX)})", flush=True)
-    return mib < IDLE_MIB_MAX and cores < IDLE_CORES_MAX
+    return mb < IDLE_MB_MAX and cores < IDLE_CORES_MAX
 
 
 def increment(grid: LocalGrid, connection: Connection) -> bool:

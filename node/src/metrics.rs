@@ -134,6 +134,8 @@ metrics! {
             "1 if the slot has been invalidated, so that its consumer must copy the tables again.";
     }
     "Elements (replicas) on this instance" {
+        QUIESCENT_ELEMENTS: gauge quorate_quiescent_elements()
+            "Number of elements whose replica set is idle, and has no Raft heartbeats of its own.";
         ELEMENT_LEADER: gauge quorate_element_leader(database, replica_set, element)
             "1 if the element is the leader of its replica set.";
         ELEMENT_TERM: gauge quorate_element_term(database, replica_set, element)

@@ -35,6 +35,8 @@ use crate::network::Network;
 use crate::notices::Demands;
 use crate::proof::Voters;
 use crate::pulse;
+use crate::quiescence::Quiescence;
+use crate::quorum_loss::QuorumLoss;
 use crate::retirement::{Readiness, readiness};
 use crate::slow_disk::Acknowledged;
 use crate::snapshot::{Copies, Incoming, Outgoing};
@@ -99,6 +101,7 @@ pub(crate) struct Inner {
     pub(crate) outgoing: Arc<Outgoing>,
     pub(crate) witnessed: Arc<Witnessed>,
     pub(crate) acknowledged: Acknowledged,
+    pub(crate) quiescence: Arc<Quiescence>,
     /// `None` unless the instance has them switched on.
     pub(crate) leases: Option<Arc<Leases>>,
     demands: Arc<Demands>,
@@ -154,6 +157,10 @@ impl Group {
         let demands = Arc::<Demands>::default();
         let leases = host.log().has_leases().then(Arc::<Leases>::default);
         let witnessed = Arc::<Witnessed>::default();
+        let quiescence = Arc::<Quiescence>::default();
+        let leader_lease = Duration::from_millis(host.raft_config().election_timeout_max);
+        let quorum_loss =
+            Arc::new(QuorumLoss { metrics: OnceLock::new(), quiescence: quiescence.clone(), leader_lease });
         let network = Network {
             peers: host.peers().clone(),
             group: id,
@@ -165,11 +172,13 @@ impl Group {
             tasks: tasks.clone(),
             backoff: host.backoff().clone(),
             witnessed: witnessed.clone(),
-            leader_lease: Duration::from_millis(host.raft_config().election_timeout_max),
+            quorum_loss: quorum_loss.clone(),
+            leader_lease,
         };
         let raft = Raft::new(element, host.raft_config(), network, log.clone(), adapter)
             .await
             .map_err(|e| std::io::Error::other(format!("start Raft of {id}: {e}")))?;
+        quorum_loss.metrics.get_or_init(|| raft.metrics());
         let (proposals, queue) = mpsc::unbounded_channel();
         let inner = Arc::new(Inner {
             id,
@@ -184,6 +193,7 @@ impl Group {
             outgoing,
             witnessed,
             acknowledged: Acknowledged::default(),
+            quiescence,
             leases: leases.clone(),
             demands,
             durable,
@@ -195,7 +205,7 @@ impl Group {
             stop: CancellationToken::new(),
             tasks,
         });
-        inner.tasks.spawn(batch(inner.raft.clone(), queue, inner.stop.clone()));
+        inner.tasks.spawn(batch(inner.clone(), queue));
         inner.tasks.spawn(follow(inner.clone()));
         let heartbeat = Duration::from_millis(inner.raft.config().heartbeat_interval);
         inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(pulse::keep(inner.clone(), heartbeat)));
@@ -265,14 +275,15 @@ impl Group {
     /// Whether this element has lately heard from a leader or, if it leads, from a majority. A leader that it merely
     /// remembers does not count.
     pub fn is_in_touch(&self) -> bool {
-        let Inner { raft, element, witnessed, leader, .. } = &*self.inner;
+        let Inner { raft, element, witnessed, leader, quiescence, .. } = &*self.inner;
         // By then an election would have begun.
-        let limit = 2 * Duration::from_millis(raft.config().election_timeout_max);
+        let limit = 2 * self.inner.leader_lease();
         let leader = *leader.borrow();
         match leader {
             None => false,
             Some(leader) if leader != *element => witnessed.silence().is_some_and(|(_, silence)| silence < limit),
             Some(_) if self.voters().is_quorum_where(|voter| voter == *element) => true,
+            Some(_) if quiescence.confirmed_ago().is_some_and(|ago| ago < limit) => true,
             Some(_) => raft.metrics().borrow_watched().last_quorum_acked.is_some_and(|at| at.elapsed() < limit),
         }
     }
@@ -394,10 +405,12 @@ impl Group {
         }
         self.send_leader_state(to).await;
         self.inner.witnessed.expect(Trigger::Handover);
+        self.inner.wake_members().await;
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }
 
     async fn check_successor(&self, to: ElementId) -> Result<(), std::io::Error> {
+        self.inner.wake_members().await;
         let Inner { id, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
         let metrics = raft.metrics().borrow_watched().clone();
@@ -484,6 +497,7 @@ impl Group {
         let fail =
             |e: &dyn std::fmt::Display| std::io::Error::other(format!("change members of {}: {e}", self.inner.id));
         let raft = &self.inner.raft;
+        self.inner.wake_for_writes().await;
         let joined = raft.add_learner(add, member, false).await.map_err(|e| fail(&e))?.log_id.index;
         let caught_up = |metrics: &RaftMetrics<Types>| {
             let has =
@@ -564,6 +578,11 @@ impl Inner {
         self.first_heard.get_or_init(|| FirstHeard { committed, held: self.log.last_index().unwrap_or(0) });
     }
 
+    /// Whether this element follows `leader`, and has heard from a leader in this run.
+    pub(crate) fn has_heard_from(&self, leader: ElementId) -> bool {
+        self.first_heard.get().is_some() && *self.leader.borrow() == Some(leader)
+    }
+
     /// The newest membership in the log.
     pub(crate) fn membership(&self) -> Arc<StoredMembership> {
         self.raft.server_metrics().borrow_watched().membership_config.clone()
@@ -595,7 +614,8 @@ pub(crate) fn was_heard(metrics: &RaftMetrics<Types>, member: ElementId) -> bool
 }
 
 /// Makes entries of what waits.
-async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, stop: CancellationToken) {
+async fn batch(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) {
+    let Inner { raft, stop, .. } = &*inner;
     let mut under_way = FuturesUnordered::new();
     let mut waiting: Vec<Proposal> = Vec::new();
     let mut window = Window::default();
@@ -606,6 +626,9 @@ async fn batch(raft: RaftHandle, mut queue: mpsc::UnboundedReceiver<Proposal>, s
             && let Ok(proposal) = queue.try_recv()
         {
             waiting.push(proposal);
+        }
+        if under_way.is_empty() && !waiting.is_empty() {
+            inner.wake_for_writes().await;
         }
         while under_way.len() < window.size() && !waiting.is_empty() {
             let term = waiting[0].term;
@@ -684,6 +707,8 @@ async fn follow(inner: Arc<Inner>) {
                 changed
             });
             inner.leadership.refresh(inner.machine.as_ref());
+            inner.quiescence.wake_leader(tokio::time::Instant::now());
+            inner.wake_follower();
             let leader = leads.and_then(|leader| Some((*inner.voters().instances.get(&leader)?, term)));
             inner
                 .witnessed

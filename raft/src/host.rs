@@ -23,6 +23,7 @@ use crate::log::LogStore;
 use crate::network::{TransferAsk, service};
 use crate::peers::{Identity, Peers, Service, marks};
 use crate::proof::Prover;
+use crate::quiescence;
 use crate::retirement::{self, Retiring};
 use crate::slow_disk;
 use crate::snapshot;
@@ -89,8 +90,8 @@ impl RaftHost {
             // They are sent by `pulse`.
             enable_heartbeat: false,
             enable_pre_vote: Some(true),
-            // A leader that has lost its quorum is silent now and then: those that it still reaches would never vote for another otherwise.
-            quorum_loss_probe_interval: Some(2 * times.election_max.as_millis() as u64),
+            // `quorum_loss` makes these pauses.
+            quorum_loss_probe_interval: None,
             // A leader that restarts has lost its locks and the commit messages it has seen: it must stand for a new term.
             enable_leader_restore: Some(false),
             ..Config::default()
@@ -111,6 +112,8 @@ impl RaftHost {
         ] {
             peers.register(kind, Arc::new(Receiver { kind, groups: groups.clone() }));
         }
+        peers.register(service::SHARED_HEARTBEAT, Arc::new(quiescence::Receiver(groups.clone())));
+        peers.run(quiescence::keep(peers.clone(), groups.clone(), times.heartbeat, times.election_max));
         let retiring = Arc::<Retiring>::default();
         peers.register(retirement::SERVICE, retiring.clone());
         peers.register(marks::SERVICE, peers.marks().clone());
@@ -238,7 +241,11 @@ impl RaftHost {
 
 /// The instances that vote in any of the groups.
 fn fellows(groups: &Groups) -> BTreeSet<InstanceId> {
-    groups.read().values().flat_map(Group::electorates).flatten().collect()
+    let mut fellows = BTreeSet::new();
+    for group in groups.read().values() {
+        fellows.extend(group.voters().electorate().map(|(_, instance)| instance));
+    }
+    fellows
 }
 
 /// Hands messages of peers to the element they are for.
@@ -308,6 +315,7 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     }
     if !matches!(response, Err(AppendError::HigherVote(_))) {
         group.inner.witnessed.hear(term, arrived);
+        group.inner.wake_follower();
     }
     Ok(codec::to_marked(marks.own(), &AppendAnswer::new(response, last)))
 }
@@ -322,6 +330,7 @@ fn committed_by(request: &AppendEntriesRequest<Types>) -> Option<u64> {
 async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> {
     let request = VoteAsk::decode(&message, group.inner.log.issued_vote()).map_err(|e| e.to_string())?;
     let response = match pre {
+        true if group.inner.refuses_pre_vote() => return Err("the group has a leader".to_owned()),
         true => group.inner.raft.pre_vote(request).await,
         false => group.inner.raft.vote(request).await,
     };

@@ -26,6 +26,8 @@ mod notices;
 pub mod peers;
 mod proof;
 mod pulse;
+mod quiescence;
+mod quorum_loss;
 mod retirement;
 mod revival;
 mod slow_disk;

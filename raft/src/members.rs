@@ -20,7 +20,7 @@ use crate::types::{ElementId, InstanceId, Member, Types};
 const KEEP_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The last entry that a leader knows to be on a member's disk.
-fn matched(metrics: &RaftMetrics<Types>, member: ElementId) -> Option<u64> {
+pub(crate) fn matched(metrics: &RaftMetrics<Types>, member: ElementId) -> Option<u64> {
     Some(metrics.replication.as_ref()?.get(&member)?.as_ref()?.index)
 }
 
@@ -35,6 +35,7 @@ impl Group {
         needs_all: bool,
     ) -> BoxFuture<'a, Result<bool, io::Error>> {
         Box::pin(async move {
+            self.inner.wake_members().await;
             let metrics = self.inner.raft.metrics().borrow_watched().clone();
             let members = metrics.membership_config.membership();
             let changed_at = metrics.membership_config.log_id().as_ref().map_or(0, |id| id.index);

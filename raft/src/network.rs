@@ -23,7 +23,7 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, EntryPayload, OptionalSend};
 use serde::{Deserialize, Serialize};
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::ElectionBackoff;
@@ -33,6 +33,7 @@ use crate::lease::Leases;
 use crate::machine::{SnapshotData, StateMachine};
 use crate::notices::{Demands, Notices};
 use crate::peers::{Call, CallError, Class, Peers};
+use crate::quorum_loss::QuorumLoss;
 use crate::snapshot;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 
@@ -48,6 +49,7 @@ pub(crate) mod service {
     pub const HELD: u8 = 7;
     pub const LEASE: u8 = 9;
     pub const LEADER_STATE: u8 = 10;
+    pub const SHARED_HEARTBEAT: u8 = 11;
 }
 
 /// The first service number that users of this crate may take.
@@ -80,6 +82,7 @@ pub(crate) struct Network {
     pub tasks: TaskTracker,
     pub backoff: Arc<ElectionBackoff>,
     pub witnessed: Arc<Witnessed>,
+    pub quorum_loss: Arc<QuorumLoss>,
     /// `election_max`: the time for which an answered heartbeat keeps a leader in office.
     pub leader_lease: Duration,
 }
@@ -94,7 +97,13 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: ElementId, node: &Member) -> Client {
-        Client { network: self.clone(), target, instance: node.instance, term: AtomicU64::new(0) }
+        Client {
+            network: self.clone(),
+            target,
+            instance: node.instance,
+            term: AtomicU64::new(0),
+            since: Instant::now(),
+        }
     }
 }
 
@@ -105,6 +114,7 @@ pub(crate) struct Client {
     instance: u32,
     /// That of its appends: a client serves one leader.
     term: AtomicU64,
+    since: Instant,
 }
 
 /// Begins a message to an element: group, element; the body follows.
@@ -133,6 +143,15 @@ impl Client {
     fn send(&self, service: u8, body: &[u8]) -> Call {
         let message = address(self.network.group, self.target, body);
         self.network.peers.send(self.instance, Class::Consensus, service, message)
+    }
+
+    /// Refuses a heartbeat or a new stream of appends while the leader pauses. Without a quorum it accepts no
+    /// proposals, so a stream that is open dries up.
+    fn check_quorum(&self) -> Result<(), RPCError<Types>> {
+        if self.network.quorum_loss.is_pausing(self.since) {
+            return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the leader has lost its quorum"))));
+        }
+        Ok(())
     }
 
     /// Sends an append; answers with the length of its message too.
@@ -319,6 +338,7 @@ impl RaftNetworkV2<Types> for Client {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.check_quorum()?;
         let response =
             tokio::time::timeout(option.hard_ttl(), self.send_append(&request).0).await.map_err(|e| network(&e))?;
         let result = append_answer(self, response, request.prev_log_id, request.last_log_id())?;
@@ -339,6 +359,9 @@ impl RaftNetworkV2<Types> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
+        if let Err(error) = self.check_quorum() {
+            return Box::pin(futures::future::ready(Err(error)));
+        }
         let demand = self.network.demands.of(self.instance);
         if !self.network.machine().is_ok_and(|machine| machine.may_lag()) {
             demand.raise(u64::MAX);

@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, Sleep};
 
 use crate::group::Inner;
+use crate::quiescence::IDLE_AFTER;
 
 /// The period of what an instance looks at while nothing happens: two heartbeats by default, so that it is awake then anyway.
 pub const CALM: Duration = Duration::from_millis(300);
@@ -27,12 +28,27 @@ fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Ins
     now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
 }
 
-/// Sends the heartbeats of an element while it leads.
+/// Sends the heartbeats of an element while it leads and is not [quiescent](crate::quiescence).
 pub(crate) async fn keep(inner: Arc<Inner>, heartbeat: Duration) {
+    let mut server = inner.raft.server_metrics();
+    // The end of the log, and since when it has been there.
+    let mut last = None;
     loop {
         beat(heartbeat).await;
-        let leads = inner.raft.server_metrics().borrow_watched().state == ServerState::Leader;
-        if leads && inner.raft.trigger().heartbeat().await.is_err() {
+        if server.borrow_watched().state != ServerState::Leader {
+            last = None;
+            if server.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let index = inner.log.last_index();
+        last.take_if(|(known, _)| *known != index);
+        if last.get_or_insert_with(|| (index, Instant::now())).1.elapsed() >= IDLE_AFTER && inner.try_quiesce() {
+            inner.quiescence.awake().await;
+            last = None;
+        }
+        if inner.raft.trigger().heartbeat().await.is_err() {
             return;
         }
     }

@@ -17,6 +17,11 @@ const HANGS: Duration = Duration::from_secs(2);
 /// For so long openraft's own answer is waited for.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(30);
 
+/// Whether a disk hangs whose current write has taken so long.
+pub(crate) fn hangs(writing: Option<Duration>) -> bool {
+    writing >= Some(HANGS)
+}
+
 /// A leader and its term.
 type Leader = (ElementId, u64);
 
@@ -46,7 +51,7 @@ impl Acknowledged {
         writing: Option<Duration>,
     ) -> bool {
         vote == Some(leader)
-            && writing < Some(HANGS)
+            && !hangs(writing)
             && self.0.lock().is_some_and(|(known, up_to)| known == leader && index <= up_to)
     }
 }

@@ -98,11 +98,11 @@ impl Distributor {
             }
         };
         let releasing = async {
-            loop {
+            for round in (1..=RELEASES).cycle() {
                 tokio::time::sleep(retention / RELEASES).await;
                 if let Some(model) = active().map(|manager| manager.last_known()) {
                     // The panic hook logs a panic, and the next round retries.
-                    drop(panics::catch(release_outcomes(&model, &databases, retention)).await);
+                    drop(panics::catch(release_outcomes(&model, &databases, retention, round == RELEASES)).await);
                 }
             }
         };
@@ -142,12 +142,16 @@ fn loaded<'m>(model: &'m Model, databases: &KnownDatabases) -> Vec<(&'m model::D
         .collect()
 }
 
-async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: Duration) {
+/// A database of one replica set keeps outcomes only from when it had more. A release would wake it if it is idle, so
+/// it takes part only in a round `for_all`.
+async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: Duration, for_all: bool) {
     for (recorded, database) in
         loaded(model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
     {
         let sets: Vec<_> = recorded.sets.iter().map(|set| set.id).collect();
-        if let Err(error) = database.release_outcomes(&sets, retention).await {
+        if (for_all || sets.len() > 1)
+            && let Err(error) = database.release_outcomes(&sets, retention).await
+        {
             tracing::debug!(database = recorded.name, %error, "keeping transaction outcomes until all replica sets \
                  respond");
         }

@@ -275,6 +275,9 @@ impl Observed {
 
     fn of_elements(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
+        text.gauge(metrics::STORE_OVERHEAD, Some(running.elements.store_overhead_bytes()));
+        let quiescent = running.raft.groups().iter().filter(|group| group.is_quiescent()).count();
+        text.gauge(metrics::QUIESCENT_ELEMENTS, Some(quiescent));
         let Some(orders) = running.seat.orders() else { return };
         let mut all = Vec::new();
         for database in &orders.databases {

@@ -566,6 +566,7 @@ impl Instance {
                 deadlock_timeout: self.config.deadlock_timeout,
                 transaction_memory: usize::try_from(self.config.transaction_memory).context("transaction_memory")?,
                 background: Some(self.background.clone()),
+                next_idle_heartbeat: |_, interval| quorate_raft::beat(interval).deadline(),
                 on_panic: |what| quorate_raft::fatal(what),
                 ..quorate_txn::coordinator::Config::default()
             },

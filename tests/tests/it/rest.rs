@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use quorate_tests::grid::Grid;
+use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
 use super::cures::with_ailing_disk;
-use super::probes::get;
+use super::probes::{get, listen, metric};
 use super::witnesses::verdict;
 
 /// Longer than between two looks of a gateway at the catalog.
@@ -49,5 +49,53 @@ async fn a_database_that_nobody_uses_logs_nothing_and_finds_a_disk_that_hangs() 
     assert_eq!(grid.session(3).value("SELECT count(*) FROM t").await.unwrap(), "30");
     open.batch("INSERT INTO t VALUES (0)").await.unwrap();
     assert_eq!(grid.session(1).value("SELECT count(*) FROM t").await.unwrap(), "31");
+    grid.finish().await;
+}
+
+async fn until_quiescent(addresses: &[String]) {
+    eventually("all elements are quiescent", SETTLE, async || {
+        let elements = metric(addresses, "quorate_quiescent_elements").await?;
+        ensure!(elements == [1, 1, 1], "{elements:?}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiescent_replica_set_keeps_its_leader_until_that_hangs_or_ends() {
+    // Without a table, nobody reads the database, which would write to its log for a while.
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    let addresses = listen(&mut grid).await;
+    grid.leaders_spread().await;
+    let leader = grid.leader(1).await;
+    let others = Vec::from_iter((1..=3).filter(|number| *number != leader).map(|it| addresses[it - 1].clone()));
+    let led_elsewhere = async || {
+        eventually("another instance leads", SETTLE, async || {
+            ensure!(metric(&others, "quorate_element_leader").await?.contains(&1));
+            Ok(())
+        })
+        .await;
+    };
+
+    until_quiescent(&addresses).await;
+    grid.instance(leader).signal("STOP");
+    led_elsewhere().await;
+    grid.instance(leader).signal("CONT");
+    grid.settled().await;
+    grid.leaders_spread().await;
+
+    until_quiescent(&addresses).await;
+    grid.kill(leader);
+    led_elsewhere().await;
+    grid.restart(leader);
+    grid.settled().await;
+    grid.leaders_spread().await;
+
+    until_quiescent(&addresses).await;
+    for address in &addresses {
+        assert_eq!(get(address, "/ready").await.unwrap().0, 200);
+    }
+    grid.session(1).batch("CREATE TABLE t (id int); INSERT INTO t VALUES (1)").await.unwrap();
+    assert_eq!(grid.session(2).value("SELECT count(*) FROM t").await.unwrap(), "1");
     grid.finish().await;
 }

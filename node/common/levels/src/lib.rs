@@ -141,6 +141,8 @@ features! {
     PartitionedReferences = 4,
     /// Tables that inherit from others, and NO INHERIT checks.
     Inheritance = 4,
+    /// Idle Raft groups share one heartbeat for each pair of instances.
+    SharedHeartbeats = 4,
     /// The leaders of replica sets upload their own backup chunks.
     ReplicaUploads = 4,
 }

@@ -15,7 +15,7 @@ use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, own_session};
 
 /// A build that made no progress between two checks is resumed. If its session was only slow, that takes over again.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(4800);
 /// How long the sets may take to report their last writes.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const VERIFY_ATTEMPTS: usize = 3;
@@ -44,6 +44,7 @@ pub(crate) async fn keep_building(database: Arc<DatabaseState>) {
     loop {
         // With jitter, usually one instance resumes a build and the others see its progress.
         tokio::time::sleep(POLL_INTERVAL.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
+        quorate_raft::beat(quorate_raft::CALM).await;
         if !database.works_at_level_2() {
             continue;
         }

@@ -78,8 +78,8 @@ impl Maintenance {
         due(&mut self.warned_at, WARN_INTERVAL)
     }
 
-    /// Runs the tasks that are due. Called every 50 ms, or every 300 ms while the element is idle. `order` was known to
-    /// be current at the time `confirmed`.
+    /// Runs the tasks that are due. Called every 50 ms, every 300 ms while the element is idle, and every 3 s while its
+    /// group is quiescent too. `order` was known to be current at the time `confirmed`.
     pub(crate) async fn perform(
         &mut self,
         element: &Arc<Element>,
@@ -89,6 +89,9 @@ impl Maintenance {
     ) {
         let Some(group) = element.group() else { return };
         group.set_witnesses(order.witnesses());
+        if order.level >= Feature::SharedHeartbeats.level() {
+            group.allow_quiescence();
+        }
         if group.is_witness() {
             self.witness(&group, context).await;
         } else {
@@ -172,7 +175,8 @@ impl Maintenance {
             let limits = (context.log_retention.min(if group.is_witness() { u64::MAX } else { bytes }), time);
             let keep =
                 retention.entries(SystemTime::now(), group.last_index(), context.raft.log().appended_bytes(), limits);
-            let marks = (order.level >= Feature::TopologyChanges.level()).then(|| retention.clone());
+            let saves = order.level >= Feature::TopologyChanges.level() && retention.take_changed();
+            let marks = saves.then(|| retention.clone());
             // In a separate task, so that a slow disk does not delay transaction timers.
             let flushing = async move {
                 if let Some(Err(error)) = marks.map(|marks| quorate_budget::aside(|| marks.save(&directory))) {

@@ -33,13 +33,19 @@ pub(crate) struct Retention {
     marks: VecDeque<Mark>,
     /// The bytes that this process had appended at the last call.
     appended: u64,
+    has_changed: bool,
 }
 
 impl Retention {
     /// Loads the marks from an element's directory, if there are any.
     pub(crate) fn load(directory: &Path) -> Self {
         let marks = std::fs::read(directory.join(FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { marks: marks.unwrap_or_default(), appended: 0 }
+        Self { marks: marks.unwrap_or_default(), appended: 0, has_changed: false }
+    }
+
+    /// Whether a mark was added or removed since the previous call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
     }
 
     /// Saves the marks, without fsync.
@@ -67,9 +73,9 @@ impl Retention {
         // The newest outdated mark is where the retention begins; without one everything is kept.
         let outdated = self.marks.iter().take_while(|mark| beyond(mark, 1)).count();
         let begin = self.marks.drain(..outdated).next_back();
-        if self.marks.back().is_none_or(|newest| beyond(newest, STEPS)) {
-            self.marks.push_back(Mark { at: now, index, bytes_since: 0 });
-        }
+        let adds = self.marks.back().is_none_or(|newest| newest.index != index && beyond(newest, STEPS));
+        self.marks.extend(adds.then_some(Mark { at: now, index, bytes_since: 0 }));
+        self.has_changed |= adds || begin.is_some();
         begin.map_or(u64::MAX, |begin| index.saturating_sub(begin.index))
     }
 }

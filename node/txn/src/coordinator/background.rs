@@ -98,7 +98,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, mut in_doubt: mpsc::UnboundedRecei
             now = beat.tick() => {
                 let all = now >= all_at;
                 if all {
-                    all_at = now + shared.config.heartbeat_idle;
+                    all_at = (shared.config.next_idle_heartbeat)(now, shared.config.heartbeat_idle);
                 }
                 let ended = shared.sets.successions();
                 for link in shared.links().into_iter().filter(|link| !any_ended(&ended, &[link.set])) {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::failpoint::breaks;
 
 /// Bounds of a coordinator.
@@ -24,6 +26,8 @@ pub struct Config {
     pub heartbeat: Duration,
     /// Between two signs of life to every other set; they carry the watermark and the oldest snapshot.
     pub heartbeat_idle: Duration,
+    /// When those are due next, given the time and their interval. Coordinators that agree on it share one wake-up.
+    pub next_idle_heartbeat: fn(Instant, Duration) -> Instant,
     /// The most that one transaction buffers, in bytes; then even what a savepoint takes back streams to its sets as staged batches.
     pub transaction_memory: usize,
     /// Bytes of one staged batch, at most [`STAGED_BATCH_BYTES_MAX`](crate::protocol::STAGED_BATCH_BYTES_MAX).
@@ -97,6 +101,7 @@ impl Default for Config {
             freeze_patience: Duration::from_millis(250),
             heartbeat: Duration::from_millis(150),
             heartbeat_idle: Duration::from_secs(1),
+            next_idle_heartbeat: |now, interval| now + interval,
             transaction_memory: 64 << 20,
             staged_batch: crate::protocol::STAGED_BATCH_BYTES_MAX,
             outcomes_in_flight: 256,

@@ -20,6 +20,7 @@ use super::{Elements, Entry, State};
 use crate::replica_set::context::ElementContext;
 use crate::replica_set::maintenance::Maintenance;
 use crate::replica_set::revival;
+use crate::store::disk::SpaceLevel;
 use crate::store::element::{self, Element, OpenError};
 
 /// How often an element checks its transaction timers.
@@ -27,6 +28,9 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// The tick of an idle element. Well below both the lead of a leader's horizon and the in-doubt timeout.
 const IDLE_TICK: Duration = quorate_raft::CALM;
+
+/// The tick of an idle element whose Raft group is quiescent too.
+const QUIESCENT_TICK: Duration = IDLE_TICK.saturating_mul(10);
 
 /// How long each initial member lets the previous one try to bootstrap the group.
 const BOOTSTRAP_TURN: Duration = Duration::from_secs(2);
@@ -36,7 +40,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs one element until it is destroyed or forgotten, or the instance stops.
 pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
-    let mut maintenance = Maintenance::default();
+    let (mut maintenance, mut ordered) = (Maintenance::default(), Instant::now());
     loop {
         // Read before the order, so that the confirmation cannot be newer than the order.
         let confirmed = *elements.confirmed.lock();
@@ -53,9 +57,10 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
         if progressed {
             continue;
         }
+        let may_rest = ordered.elapsed() >= QUIESCENT_TICK && elements.disk().space_level() == SpaceLevel::Ample;
         tokio::select! {
-            () = entry.news.notified() => {}
-            () = next_tick(&state, &order), if state.element.is_some() || is_waiting(&state, &order) => {
+            () = entry.news.notified() => ordered = Instant::now(),
+            () = next_tick(&state, &order, may_rest), if state.element.is_some() || is_waiting(&state, &order) => {
                 let Some(element) = state.element.clone() else { continue };
                 let is_given_up = quorate_raft::StateMachine::is_given_up(&*element);
                 let directory = || elements.context.directory.element(order.element);
@@ -94,14 +99,22 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
     }
 }
 
-/// Waits until an element's timers must be checked again.
-async fn next_tick(state: &State, order: &DesiredElement) {
+/// Waits until an element's timers must be checked again. `may_rest` allows the longest tick.
+async fn next_tick(state: &State, order: &DesiredElement, may_rest: bool) {
     // A witness that becomes leader must transfer leadership before any request can be served.
     let settled =
         state.status == Status::Opened && order.moving().is_none() && !order.witnesses().contains(&order.element);
     if let Some(element) = state.element.as_ref().filter(|element| settled && is_idle(element)) {
+        // A stand-in leader keeps looking for the preferred one.
+        let stays = |group: &Group| group.term().is_none() || order.preferred_leader == order.element;
+        let tick = async {
+            match element.group().filter(|group| may_rest && group.is_quiescent() && stays(group)) {
+                Some(group) => drop(tokio::time::timeout_at(beat(QUIESCENT_TICK).deadline(), group.awake()).await),
+                None => beat(IDLE_TICK).await,
+            }
+        };
         tokio::select! {
-            () = beat(IDLE_TICK) => return,
+            () = tick => return,
             () = element.activity.noted() => {}
         }
     }

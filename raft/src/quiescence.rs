@@ -1,0 +1,318 @@
+//! Idle groups share one heartbeat for each pair of instances, so that they cost almost no CPU time.
+//!
+//! A leader whose members have all had its whole log for [`IDLE_AFTER`] becomes *quiescent*: it sends no heartbeats of
+//! its own, and its instance lists it in the shared heartbeat. A follower that confirms its entry stops openraft's
+//! election timer, and [`keep`] times the leader's silence in its place, with the same timeouts. A proposal, a change
+//! of members or leader, or a missing confirmation wakes the leader, whose next heartbeat wakes the followers.
+//!
+//! Safety does not depend on any of this: quorum checks and read leases ask about votes, and never count heartbeats.
+//! For liveness, a follower's election timer is off only while [`keep`] watches that follower.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::alias::AsyncRuntimeOf;
+use openraft::{Instant as _, RaftMetrics};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::group::{Group, Inner, was_heard};
+use crate::host::Groups;
+use crate::members::matched;
+use crate::network::service;
+use crate::peers::{Class, Identity, Peers, Service};
+use crate::quorum_loss::is_sole_voter;
+use crate::types::{ElementId, GroupId, InstanceId, Types};
+use crate::{beat, codec, slow_disk};
+
+/// Well above the time for which a member counts as heard. A leader that is handing over sends no heartbeats, and so
+/// never becomes quiescent.
+pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Awake,
+    Leading {
+        term: u64,
+        applied: u64,
+    },
+    Following {
+        /// The silence of the leader after which an election is due.
+        timeout: Duration,
+    },
+}
+
+#[derive(Clone, Copy)]
+struct State {
+    mode: Mode,
+    /// When the leader was last woken. Shared heartbeats stand for a quorum's acknowledgement at that time.
+    woken: Option<Instant>,
+}
+
+/// The quiescence of one element. Watchers hear only of changes of its mode.
+pub(crate) struct Quiescence {
+    is_allowed: AtomicBool,
+    state: watch::Sender<State>,
+}
+
+impl Default for Quiescence {
+    fn default() -> Self {
+        Self { is_allowed: AtomicBool::new(false), state: watch::Sender::new(State { mode: Mode::Awake, woken: None }) }
+    }
+}
+
+impl Quiescence {
+    fn mode(&self) -> Mode {
+        self.state.borrow().mode
+    }
+
+    /// The time since shared heartbeats last stood for a quorum, if they ever did.
+    pub(crate) fn confirmed_ago(&self) -> Option<Duration> {
+        match *self.state.borrow() {
+            State { mode: Mode::Leading { .. }, .. } => Some(Duration::ZERO),
+            State { woken, .. } => woken.map(|at| at.elapsed()),
+        }
+    }
+
+    /// Has a quiescent leader send its own heartbeats again, the first at once. It had its quorum until `confirmed`.
+    pub(crate) fn wake_leader(&self, confirmed: Instant) {
+        self.state.send_if_modified(|state| {
+            let is_quiescent = matches!(state.mode, Mode::Leading { .. });
+            if is_quiescent {
+                *state = State { mode: Mode::Awake, woken: Some(confirmed) };
+            }
+            is_quiescent
+        });
+    }
+
+    /// Completes when the element is not quiescent.
+    pub(crate) async fn awake(&self) {
+        // The sender is `self`, so the wait cannot fail.
+        drop(self.state.subscribe().wait_for(|state| state.mode == Mode::Awake).await);
+    }
+}
+
+impl Group {
+    /// Lets this element become quiescent as a leader. All instances must know shared heartbeats.
+    pub fn allow_quiescence(&self) {
+        self.inner.quiescence.is_allowed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this element relies on shared heartbeats, because its group is idle.
+    pub fn is_quiescent(&self) -> bool {
+        self.inner.quiescence.mode() != Mode::Awake
+    }
+
+    /// Completes when it is not quiescent.
+    pub async fn awake(&self) {
+        self.inner.quiescence.awake().await;
+    }
+}
+
+impl Inner {
+    /// `election_max`: the time for which an answered heartbeat keeps a leader in office.
+    pub(crate) fn leader_lease(&self) -> Duration {
+        Duration::from_millis(self.raft.config().election_timeout_max)
+    }
+
+    /// Makes a leader whose log has not grown for [`IDLE_AFTER`] quiescent, if all members have that log.
+    pub(crate) fn try_quiesce(&self) -> bool {
+        let Some(term) = self.leadership.term().filter(|_| self.quiescence.is_allowed.load(Ordering::Relaxed)) else {
+            return false;
+        };
+        let (applied, metrics) = (self.leadership.last_applied(), self.raft.metrics());
+        let is_settled = self.log.last_index() <= Some(applied) && {
+            let metrics = metrics.borrow_watched();
+            followers(&metrics).all(|member| matched(&metrics, member) >= Some(applied) && was_heard(&metrics, member))
+        };
+        is_settled
+            && self.quiescence.state.send_if_modified(|state| {
+                let is_awake = state.mode == Mode::Awake;
+                if is_awake {
+                    state.mode = Mode::Leading { term, applied };
+                }
+                is_awake
+            })
+    }
+
+    /// Wakes a leader, and waits until openraft accepts writes again, or for a leader lease at most.
+    pub(crate) async fn wake_for_writes(&self) {
+        let recent = self.leader_lease() / 2;
+        self.wake_until(|it| is_sole_voter(it) || it.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)).await;
+    }
+
+    /// The same until all members have been heard, for decisions that depend on which of them respond.
+    pub(crate) async fn wake_members(&self) {
+        self.wake_until(|metrics| followers(metrics).all(|member| was_heard(metrics, member))).await;
+        self.wake_for_writes().await;
+    }
+
+    async fn wake_until(&self, is_ready: impl Fn(&RaftMetrics<Types>) -> bool + Send) {
+        let Some(left) = self.quiescence.confirmed_ago().and_then(|ago| self.leader_lease().checked_sub(ago)) else {
+            return;
+        };
+        self.quiescence.wake_leader(Instant::now());
+        let is_over = move |metrics: &RaftMetrics<Types>| metrics.replication.is_none() || is_ready(metrics);
+        // Without a quorum, the caller is refused like that of any other leader.
+        drop(self.raft.wait(Some(left)).metrics(is_over, "the group is awake").await);
+    }
+
+    /// Returns a quiescent follower to openraft's election timer, which is due at once unless it has just heard the
+    /// leader or voted.
+    pub(crate) fn wake_follower(&self) {
+        self.quiescence.state.send_if_modified(|state| {
+            let is_quiescent = matches!(state.mode, Mode::Following { .. });
+            if is_quiescent {
+                state.mode = Mode::Awake;
+                self.raft.runtime_config().elect(true);
+            }
+            is_quiescent
+        });
+    }
+
+    /// Whether shared heartbeats show a live leader. openraft's lease, which would refuse the pre-vote, has expired.
+    pub(crate) fn refuses_pre_vote(&self) -> bool {
+        match self.quiescence.mode() {
+            Mode::Awake => false,
+            Mode::Following { .. } => self.leader_silence() < self.leader_lease(),
+            Mode::Leading { .. } => {
+                self.quiescence.wake_leader(Instant::now());
+                true
+            }
+        }
+    }
+
+    fn leader_silence(&self) -> Duration {
+        self.witnessed.silence().map_or(Duration::MAX, |(_, silence)| silence)
+    }
+
+    /// Whether this follower is exactly where the leader believes it to be. If so, it becomes quiescent.
+    fn confirm(&self, entry: &Entry, now: Instant) -> bool {
+        let is_current = self.leadership.votes_for(entry.leader, entry.term)
+            && self.leadership.last_applied() == entry.applied
+            && self.has_heard_from(entry.leader);
+        if !is_current {
+            return false;
+        }
+        self.witnessed.hear(entry.term, now);
+        self.quiescence.state.send_if_modified(|state| {
+            let is_awake = state.mode == Mode::Awake;
+            if is_awake {
+                let random = self.raft.config().new_rand_election_timeout::<AsyncRuntimeOf<Types>>();
+                state.mode = Mode::Following { timeout: self.leader_lease() + Duration::from_millis(random) };
+                self.raft.runtime_config().elect(false);
+            }
+            is_awake
+        });
+        true
+    }
+}
+
+/// All members but the one whose metrics these are.
+fn followers(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = ElementId> {
+    metrics.membership_config.nodes().map(|(member, _)| *member).filter(|member| *member != metrics.id)
+}
+
+/// One follower's part of a shared heartbeat.
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    group: GroupId,
+    follower: ElementId,
+    leader: ElementId,
+    term: u64,
+    applied: u64,
+}
+
+/// The shared heartbeat for one peer, and the leaders that its entries are from.
+#[derive(Default)]
+struct SharedHeartbeat {
+    entries: Vec<Entry>,
+    leaders: Vec<Arc<Quiescence>>,
+}
+
+impl SharedHeartbeat {
+    /// Wakes the leaders whose entries are not confirmed within `limit`.
+    async fn send(self, peers: &Peers, to: InstanceId, limit: Duration) {
+        let sent = Instant::now();
+        let call = peers.send(to, Class::Consensus, service::SHARED_HEARTBEAT, codec::to_bytes(&self.entries));
+        let answer = tokio::time::timeout(limit, call).await.ok().and_then(Result::ok);
+        let confirmed: Vec<bool> =
+            answer.and_then(|bytes| codec::from_bytes(&bytes, "confirmations").ok()).unwrap_or_default();
+        for (_, leader) in self.leaders.iter().enumerate().filter(|(at, _)| confirmed.get(*at) != Some(&true)) {
+            leader.wake_leader(sent);
+        }
+    }
+}
+
+/// Sends the shared heartbeats of an instance, and times the elections of its quiescent followers. Never returns.
+pub(crate) async fn keep(peers: Peers, groups: Arc<Groups>, heartbeat: Duration, leader_lease: Duration) {
+    let (mut calls, mut timers) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut tick = std::pin::pin!(beat(heartbeat));
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = calls.next() => continue,
+            Some(()) = timers.next() => continue,
+            () = &mut tick => tick.set(beat(heartbeat)),
+        }
+        let mut heartbeats = BTreeMap::<InstanceId, SharedHeartbeat>::new();
+        for group in groups.read().values() {
+            let (inner, leader) = (&group.inner, group.element());
+            match inner.quiescence.mode() {
+                Mode::Awake => {}
+                // A proposal that came while the leader became quiescent has not woken it.
+                Mode::Leading { applied, .. } if group.last_index() > applied => {
+                    inner.quiescence.wake_leader(Instant::now());
+                }
+                Mode::Leading { term, applied } => {
+                    for (&follower, instance) in group.voters().instances.iter().filter(|(it, _)| **it != leader) {
+                        let shared = heartbeats.entry(*instance).or_default();
+                        shared.entries.push(Entry { group: group.id(), follower, leader, term, applied });
+                        shared.leaders.push(inner.quiescence.clone());
+                    }
+                }
+                // Followers that began their elections on the common tick would split the votes.
+                Mode::Following { timeout } => {
+                    let left = timeout.saturating_sub(inner.leader_silence());
+                    timers.extend((left <= heartbeat).then(|| time_out(group.clone(), left, timeout)));
+                }
+            }
+        }
+        // The other half of the lease is left for the leader's own heartbeats, which another follower may answer.
+        calls.extend(heartbeats.into_iter().map(|(to, shared)| shared.send(&peers, to, leader_lease / 2)));
+    }
+}
+
+async fn time_out(group: Group, after: Duration, timeout: Duration) {
+    tokio::time::sleep(after).await;
+    if group.inner.leader_silence() >= timeout {
+        group.inner.wake_follower();
+    }
+}
+
+/// Answers the shared heartbeats of other instances.
+pub(crate) struct Receiver(pub(crate) Arc<Groups>);
+
+impl Service for Receiver {
+    fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let answer = codec::from_bytes::<Vec<Entry>>(&message, "shared heartbeat").map(|entries| {
+            let (groups, now) = (self.0.read(), Instant::now());
+            // As with its own heartbeats, a leader must find out about a disk that hangs.
+            let hangs = groups.values().next().is_some_and(|any| slow_disk::hangs(any.inner.host.log().writing_for()));
+            let confirms = |entry: &Entry| {
+                let group = groups.get(&entry.group).filter(|group| !hangs && group.element() == entry.follower);
+                group.is_some_and(|group| group.inner.confirm(entry, now))
+            };
+            codec::to_bytes(&Vec::from_iter(entries.iter().map(confirms)))
+        });
+        Box::pin(std::future::ready(answer.map_err(|error| error.to_string())))
+    }
+}
