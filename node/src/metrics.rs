@@ -45,6 +45,9 @@ metrics! {
             "Memory that counts against memory_limit, in bytes.";
         MEMORY_LIMIT: gauge quorate_memory_limit_bytes()
             "The configured or default memory_limit, in bytes.";
+        STORE_OVERHEAD: gauge quorate_store_overhead_bytes()
+            "Estimate of the memory that the stores of the instance's elements take even while idle, in bytes. The \
+             block cache shrinks by this amount, but at most by half.";
         RESIDENT_MEMORY: gauge process_resident_memory_bytes()
             "Resident memory of the process, in bytes.";
         CPU: counter process_cpu_seconds_total()
@@ -73,6 +76,8 @@ metrics! {
         TWO_PHASE_COMMITS: counter quorate_two_phase_commits_total()
             "Writing transactions that this instance committed in two phases, because they were large or used \
              several replica sets.";
+        BULK_LOADED: counter quorate_bulk_loaded_rows_total()
+            "Rows and index entries that restores and index builds on this instance loaded in sorted batches.";
         ERRORS: counter quorate_errors_total(sqlstate)
             "Failed statements, by SQLSTATE.";
         REFUSED_CONNECTIONS: counter quorate_refused_connections_total(sqlstate)
@@ -106,6 +111,8 @@ metrics! {
         FAILOVERS: counter quorate_failovers_total()
             "Times that this instance became a leader through a failover. Planned leadership transfers are not \
              counted.";
+        BACKUP_UPLOADED: counter quorate_backup_uploaded_bytes_total()
+            "Size of the backup chunks that this instance has written to backup locations, in bytes.";
         UNAVAILABLE_REPLICA_SETS: gauge quorate_database_unavailable_replica_sets(database)
             "Number of the database's replica sets that have no majority. 0 for a database that was unloaded on \
              purpose. While management is unavailable, it is derived from this instance's connections.";
@@ -127,6 +134,8 @@ metrics! {
             "1 if the slot has been invalidated, so that its consumer must copy the tables again.";
     }
     "Elements (replicas) on this instance" {
+        QUIESCENT_ELEMENTS: gauge quorate_quiescent_elements()
+            "Number of elements whose replica set is idle, and has no Raft heartbeats of its own.";
         ELEMENT_LEADER: gauge quorate_element_leader(database, replica_set, element)
             "1 if the element is the leader of its replica set.";
         ELEMENT_TERM: gauge quorate_element_term(database, replica_set, element)

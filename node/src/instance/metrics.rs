@@ -163,6 +163,8 @@ impl Observed {
         text.gauge(metrics::SPILLED, Some(self.scratch.spilled()));
         text.counter(metrics::ONE_PHASE_COMMITS, quorate_txn::coordinator::totals::ONE_PHASE_COMMITS.get());
         text.counter(metrics::TWO_PHASE_COMMITS, quorate_txn::coordinator::totals::TWO_PHASE_COMMITS.get());
+        text.counter(metrics::BULK_LOADED, quorate_txn::coordinator::totals::BULK_LOADED.get());
+        text.counter(metrics::BACKUP_UPLOADED, quorate_backup::uploaded_bytes());
         let (samples, sampling_time) = quorate_data::sampling_totals();
         text.counter(metrics::TABLE_SAMPLES, samples);
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);
@@ -273,6 +275,9 @@ impl Observed {
 
     fn of_elements(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
+        text.gauge(metrics::STORE_OVERHEAD, Some(running.elements.store_overhead_bytes()));
+        let quiescent = running.raft.groups().iter().filter(|group| group.is_quiescent()).count();
+        text.gauge(metrics::QUIESCENT_ELEMENTS, Some(quiescent));
         let Some(orders) = running.seat.orders() else { return };
         let mut all = Vec::new();
         for database in &orders.databases {

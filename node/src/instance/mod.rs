@@ -29,6 +29,7 @@ mod port;
 mod roles;
 mod runtimes;
 mod spill;
+mod uploads;
 mod verify;
 mod watchdog;
 
@@ -565,6 +566,7 @@ impl Instance {
                 deadlock_timeout: self.config.deadlock_timeout,
                 transaction_memory: usize::try_from(self.config.transaction_memory).context("transaction_memory")?,
                 background: Some(self.background.clone()),
+                next_idle_heartbeat: |_, interval| quorate_raft::beat(interval).deadline(),
                 on_panic: |what| quorate_raft::fatal(what),
                 ..quorate_txn::coordinator::Config::default()
             },
@@ -586,6 +588,9 @@ impl Instance {
             runtime: runtime.clone(),
         };
         self.peers.register(inquiry::SERVICE, Arc::new(receiver));
+        let uploads =
+            uploads::Receiver { databases: self.databases.downgrade(), runtime, repositories: Arc::default() };
+        self.peers.register(uploads::SERVICE, Arc::new(uploads));
         let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
         self.peers.register(quorate_data::GATEWAY_SERVICE, Arc::new(questions));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
