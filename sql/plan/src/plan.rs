@@ -112,6 +112,12 @@ impl Plan {
             })
     }
 
+    /// The partitions that an INSERT would lock only when a row reaches them.
+    pub fn deferred_partitions(&self) -> Option<&[Arc<Table>]> {
+        let routing = self.body.bound_target()?.routing.as_ref().filter(|_| self.defers_partitions)?;
+        Some(&routing.tree.leaves)
+    }
+
     /// Whether the plan depends on the catalog as a whole.
     fn uses_catalog(&self) -> bool {
         self.shows_catalog || self.defers_partitions || matches!(self.body, Body::Utility(_))

@@ -414,6 +414,12 @@ async fn an_insert_with_a_computed_key_and_the_ddl_of_its_partition_wait_for_eac
     }
     assert_eq!(admin.0.number("SELECT count(*) FROM part2").await.unwrap(), 4);
 
+    // Nothing is retried after a COMMIT in a procedure.
+    must(&mut admin.0, "BEGIN; TRUNCATE part1").await;
+    let batch = "DO $$ BEGIN INSERT INTO part2 VALUES (2); COMMIT; INSERT INTO part VALUES ((SELECT 1)); END $$";
+    after_wait(&grid, &mut writer, batch, must(&mut admin.0, "COMMIT")).await.unwrap();
+    assert_eq!(admin.0.number("SELECT count(*) FROM part1").await.unwrap(), 1);
+
     must(&mut writer.0, "BEGIN; INSERT INTO part VALUES ((SELECT 1))").await;
     must(&mut admin.0, "TRUNCATE part2").await;
     after_wait(&grid, &mut admin, "TRUNCATE part1", must(&mut writer.0, "COMMIT")).await.unwrap();

@@ -21,7 +21,7 @@ use crate::logical::expression::Scope;
 use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
-use crate::storage::DetachedView;
+use crate::storage::{DetachedView, TableUse};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -153,6 +153,14 @@ impl Invocation<'_> {
                 && let Err(refusal) = Box::pin(authorize(plan, &rights, reads_past, &self.context)).await
             {
                 planned = Err(refusal);
+            }
+            // After a COMMIT in a procedure, a statement cannot be retried when it meets DDL on a partition.
+            if let Ok(plan) = &planned
+                && self.transaction.meets_ddl()
+                && let Some(partitions) = plan.deferred_partitions()
+                && self.transaction.await_tables(partitions, TableUse::Write).await?
+            {
+                continue;
             }
             if catalog_holds(&planned, self.transaction).await? {
                 return planned;
