@@ -405,6 +405,7 @@ impl Group {
         }
         self.send_leader_state(to).await;
         self.inner.witnessed.expect(Trigger::Handover);
+        self.inner.quiescence.transferred_in.store(self.term().unwrap_or(0), std::sync::atomic::Ordering::Relaxed);
         self.inner.wake_members().await;
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,12 +60,18 @@ struct State {
 /// The quiescence of one element. Watchers hear only of changes of its mode.
 pub(crate) struct Quiescence {
     is_allowed: AtomicBool,
+    /// The last term in which this element began a leadership transfer. If that fails, its silence causes the election.
+    pub(crate) transferred_in: AtomicU64,
     state: watch::Sender<State>,
 }
 
 impl Default for Quiescence {
     fn default() -> Self {
-        Self { is_allowed: AtomicBool::new(false), state: watch::Sender::new(State { mode: Mode::Awake, woken: None }) }
+        Self {
+            is_allowed: AtomicBool::new(false),
+            transferred_in: AtomicU64::new(0),
+            state: watch::Sender::new(State { mode: Mode::Awake, woken: None }),
+        }
     }
 }
 
@@ -128,6 +134,9 @@ impl Inner {
         let Some(term) = self.leadership.term().filter(|_| self.quiescence.is_allowed.load(Ordering::Relaxed)) else {
             return false;
         };
+        if self.quiescence.transferred_in.load(Ordering::Relaxed) == term {
+            return false;
+        }
         let (applied, metrics) = (self.leadership.last_applied(), self.raft.metrics());
         let is_settled = self.log.last_index() <= Some(applied) && {
             let metrics = metrics.borrow_watched();
