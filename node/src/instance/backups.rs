@@ -277,8 +277,13 @@ impl Errand {
             chains: wish.keep.unwrap_or(1) as usize,
             time: Duration::from_secs(wish.keep_seconds.unwrap_or(0)),
         });
-        let leaders =
-            Leaders { database: &self.database, name: &self.name, place: &wish.place, repository: &repository };
+        let leaders = Leaders {
+            database: &self.database,
+            name: &self.name,
+            place: &wish.place,
+            repository: &repository,
+            failures: Mutex::default(),
+        };
         let mut taker = Taker::new(&repository, &source, self, (self.job.run, kind, keep));
         if self.manager.last_known().level >= Feature::ReplicaUploads.level() {
             taker = taker.with_replicas(&leaders);

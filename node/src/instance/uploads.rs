@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,6 +29,10 @@ pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 8;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_TIMEOUT: Duration = UPLOAD_TIMEOUT.saturating_add(Duration::from_secs(5));
 
+/// An instance whose upload has failed is not asked again by the same job for this long. It may lack access to the
+/// location in a way that shows only as a timeout, which must not delay every increment of a continuous backup.
+const RETRY_AFTER: Duration = Duration::from_mins(10);
+
 #[derive(Serialize, Deserialize)]
 struct Request {
     database: DatabaseNumber,
@@ -46,6 +50,8 @@ pub(super) struct Leaders<'a> {
     pub(super) name: &'a str,
     pub(super) place: &'a BackupLocation,
     pub(super) repository: &'a Repository,
+    /// When each instance last failed.
+    pub(super) failures: Mutex<BTreeMap<u32, Instant>>,
 }
 
 impl Leaders<'_> {
@@ -72,7 +78,11 @@ impl Replicas for Leaders<'_> {
     }
 
     async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<Uploaded> {
+        if self.failures.lock().get(&instance).is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            return None;
+        }
         let note = |error: &anyhow::Error| {
+            self.failures.lock().insert(instance, Instant::now());
             let (database, why) = (self.name, error.to_string());
             tracing::info!(
                 database,
