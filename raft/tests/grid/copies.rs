@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use quorate_raft::{GroupId, Member};
 
-use crate::support::{Grid, Mode, SET, SNAPSHOT, command, element, eventually, simulate, until};
+use crate::simulate;
+use crate::support::{Grid, Mode, SET, SNAPSHOT, command, element, eventually, until};
 
 /// Applies `count` commands of `bytes` bytes each, with numbers from `first`.
 async fn fill(grid: &Grid, id: GroupId, first: u64, count: u64, bytes: usize) {

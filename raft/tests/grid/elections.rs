@@ -7,9 +7,8 @@ use quorate_raft::peers::Class;
 use quorate_raft::{GroupId, Member, RaftTimes};
 use quorate_simulator::Host;
 
-use crate::support::{
-    APPEND, Grid, Mode, PATIENCE, PROBE, SET, TRANSFER, VOTE, command, element, eventually, simulate, until,
-};
+use crate::simulate;
+use crate::support::{APPEND, Grid, Mode, PATIENCE, PROBE, SET, TRANSFER, VOTE, command, element, eventually, until};
 
 #[test]
 fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use quorate_raft::Member;
 use tokio::task::JoinSet;
 
-use crate::support::{Grid, Mode, SET, command, element, eventually, simulate, until};
+use crate::simulate;
+use crate::support::{Grid, Mode, SET, command, element, eventually, until};
 
 /// Three elements, whose readers ask all the time whether they are current, and check it.
 struct Leased {

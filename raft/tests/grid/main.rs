@@ -13,3 +13,8 @@ mod peers;
 mod replication;
 mod stress;
 mod support;
+
+/// Runs a test in simulated time, over simulated sockets. `QUORATE_SEED` chooses another schedule.
+fn simulate<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send) {
+    quorate_simulator::run(std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap()), test);
+}

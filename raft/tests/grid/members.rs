@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_raft::Member;
 
-use crate::support::{Grid, SET, element, eventually, simulate};
+use crate::simulate;
+use crate::support::{Grid, SET, element, eventually};
 
 fn first(instances: u32) -> BTreeMap<u64, Member> {
     (1..=instances).map(|instance| (element(1, instance), Member { instance })).collect()

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_tests::check::acknowledged::Acknowledged;
 use quorate_tests::check::bank::Bank;
-use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::grid::{Grid, SETTLE};
 use quorate_tests::sql::{Failure, Gateways, Session};
 use quorate_tests::wait::{Stalls, eventually};
 use quorate_torture::history::Outcome;

@@ -43,11 +43,6 @@ pub fn times() -> RaftTimes {
     }
 }
 
-/// Runs a test in simulated time, over simulated sockets. `QUORATE_SEED` chooses another schedule.
-pub fn simulate<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send) {
-    quorate_simulator::run(std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap()), test);
-}
-
 /// Waits until `look` finds something.
 pub async fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> T
 where
