@@ -110,6 +110,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Start { config, exit_with_parent, failpoint } => {
             quorate_txn::failpoint::arm(&failpoint).map_err(anyhow::Error::msg)?;
             let config = Config::load(&config)?;
+            // Transparent huge pages gain no measurable speed, and keep the gaps between idle stores resident. A kernel
+            // that refuses has none.
+            #[cfg(target_os = "linux")]
+            let _ = nix::sys::prctl::set_thp_disable(true);
             let result = runtime.block_on(async {
                 let stop = instance::Stop::default();
                 // Before there is anything that has to end in order.
