@@ -155,9 +155,11 @@ async fn restore(grid: &Grid, ledger: &Ledger, location: &Path, rng: &mut StdRng
     operator.insist(&format!("dbUnload {DATABASE} -force -wait")).await?;
     operator.insist(&format!("dbDestroy {DATABASE} -wait")).await?;
     with_kill(grid, rng, async || {
-        let (is_done, output) = operator.try_run(&format!("dbRestore {DATABASE} -from {location}")).await?;
-        ensure!(is_done || output.contains("already"), "{output}");
-        operator.run(&format!("dbOpen {DATABASE}")).await.map(drop)
+        for command in [format!("dbRestore {DATABASE} -from {location}"), format!("dbOpen {DATABASE}")] {
+            let (is_done, output) = operator.try_run(&command).await?;
+            ensure!(is_done || output.contains("already"), "{output}");
+        }
+        Ok(())
     })
     .await?;
     grid.await_health().await?;
