@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, TryStreamExt as _};
+use openraft::entry::RaftEntry as _;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -14,11 +15,12 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio_util::task::TaskTracker;
 
+use crate::codec;
 use crate::leadership::Leadership;
 use crate::log::{GroupLog, LogOptions, LogStore};
 use crate::machine::{Adapter, Committed, MachineFailed, SnapshotData, StateMachine};
 use crate::snapshot::Outgoing;
-use crate::types::{GroupId, RaftLogId, StoredMembership, Types};
+use crate::types::{GroupId, RaftEntry, RaftLogId, StoredMembership, Types};
 
 /// Keeps nothing but the mark of how far it has applied.
 #[derive(Default)]
@@ -93,11 +95,20 @@ impl RaftStateMachine<Types> for Sending {
         self.adapter.applied_state().await
     }
 
-    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
+    /// The suite skips indexes, which Raft never does and the adapter refuses. Blank entries fill the gaps.
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        self.adapter.apply(entries).await
+        let (mut filled, mut last) = (Vec::new(), self.adapter.applied_state().await?.0);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            if let Some(last) = last.replace(entry.log_id) {
+                let blank = |index| RaftEntry::new_blank(codec::log_id(last.committed_leader_id().term, index));
+                filled.extend((last.index + 1..entry.log_id.index).map(|index| Ok((blank(index), None))));
+            }
+            filled.push(Ok((entry, responder)));
+        }
+        self.adapter.apply(futures::stream::iter(filled)).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

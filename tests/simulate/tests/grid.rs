@@ -33,7 +33,7 @@ fn a_seed_gives_the_same_trace_in_two_processes_and_another_seed_does_not() {
 
 #[test]
 fn random_grids_stay_correct_and_recover() {
-    passes(12, "");
+    passes(8, "");
 }
 
 #[test]

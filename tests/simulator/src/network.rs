@@ -129,7 +129,8 @@ pub(crate) struct Network {
     pub links: BTreeMap<(usize, usize), Link>,
     pub without_power: BTreeSet<usize>,
     pub ports: BTreeMap<(usize, u16), Port>,
-    /// Covers the time, connection and size of every delivery.
+    /// Covers the time and connection of every delivery. Not its content or size: RocksDB's files hold random ids, and
+    /// their checksums travel as varints.
     pub trace: DefaultHasher,
     ends: BTreeMap<EndId, End>,
     /// The ends that have outgoing segments.
@@ -345,7 +346,7 @@ impl Network {
         }
         let payload = end.outgoing.pop_front()?.payload;
         (end.timeout, end.outgoing_bytes) = (*RETRANSMISSION.start(), end.outgoing_bytes - bytes);
-        (self.now, id, bytes).hash(&mut self.trace);
+        (self.now, id).hash(&mut self.trace);
         let receiver = self.ends.get_mut(&peer(id))?;
         match payload {
             Payload::Data(_) if receiver.is_closed || receiver.is_reset => self.send(peer(id), Payload::Reset),

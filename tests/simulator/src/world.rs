@@ -96,7 +96,7 @@ pub fn now() -> Duration {
     Duration::from_millis(with(|world| world.network.now))
 }
 
-/// A hash of the time, connection and size of every segment that was delivered so far.
+/// A hash of the time and connection of every segment that was delivered so far.
 pub fn trace_hash() -> u64 {
     with(|world| world.network.trace.finish())
 }

@@ -375,8 +375,13 @@ fn a_slow_disk_is_a_warning_that_names_its_instance() {
 
 #[test]
 fn an_eviction_is_not_advised_to_wait_for_a_set_that_must_be_revived() {
-    let mut model = loaded(4, 3, Some(4));
-    model.level = quorate_levels::NEWEST_LEVEL;
+    let mut model = Model { level: quorate_levels::NEWEST_LEVEL, ..grid(4, 3) };
+    let (name, replica_sets) = ("demo".to_owned(), Some(4));
+    accept(
+        &mut model,
+        Command::CreateDatabase { name, replica_sets, isolation: None, auto_placement: false, at_ms: THEN },
+    );
+    all_report(&mut model, Status::Loaded);
     let first = &model.databases.values().next().unwrap().sets[0];
     let hosts = Vec::from_iter(model.copies(first).map(|copy| copy.instance));
     hosts.into_iter().for_each(|instance| instance_down(&mut model, instance));
