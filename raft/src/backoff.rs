@@ -2,8 +2,8 @@
 //!
 //! openraft's election timeout is fixed, so the delay holds back its pre-votes. Three signs cause one: leaders keep
 //! being replaced for silence; this instance has itself just stalled, and so could not have heard them; or its host
-//! loses large packets, so that it could win but not replicate. The delay is bounded, and never applies to a transfer or
-//! to a leader whose process has ended. Safety does not depend on it.
+//! loses large packets, so that it could win but not replicate. The delay is bounded, and never applies to a transfer
+//! or to a leader whose process has ended. Safety does not depend on it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -42,7 +42,8 @@ fn a_stale_element_gets_a_copy_once_its_log_is_gone_and_a_cut_transfer_goes_on()
         let (leader, _) = grid.leader(SET).await;
         let link = &grid.links[&(leader, away)];
         let before = link.requests(SNAPSHOT);
-        // The question whether it runs, the offer, then the pieces: this is the 15th or so. The next one breaks the connection while the answer is under way.
+        // The question whether it runs, the offer, then the pieces: this is the 15th or so. The next one breaks the
+        // connection while the answer is under way.
         link.cut_at(SNAPSHOT, 16);
         grid.restart(away, &[(SET, element(1, away))]).await;
         let link = &grid.links[&(leader, away)];
@@ -67,7 +68,8 @@ fn a_stale_element_gets_a_copy_once_its_log_is_gone_and_a_cut_transfer_goes_on()
         let outgoing = grid.host(leader).directory.join(format!("element{}/scratch/outgoing", element(1, leader)));
         until("the checkpoint is gone", || std::fs::read_dir(&outgoing).map_or(0, Iterator::count) == 0).await;
 
-        // It is a full member again: with the third one away it makes the quorum, and after a restart it has everything.
+        // It is a full member again: with the third one away it makes the quorum, and after a restart it has
+        // everything.
         let third = (1..=3).find(|i| *i != leader && *i != away).unwrap();
         grid.kill(third).await;
         grid.propose(SET, 3000).await;

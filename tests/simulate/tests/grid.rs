@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-/// The exit code and the output of `quorate-simulate`. The files of a failed run are removed, since its seed repeats it.
+/// The exit code and the output of `quorate-simulate`. The files of a failed run are removed: its seed repeats it.
 fn simulate(line: &str) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-simulate"));
