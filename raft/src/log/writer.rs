@@ -64,7 +64,7 @@ pub(super) struct Writer {
     progress: Arc<Progress>,
 }
 
-/// What executes the writes.
+/// The thread or task that executes the writes.
 enum Driver {
     Thread(Option<JoinHandle<()>>),
     /// A simulation has only one thread.

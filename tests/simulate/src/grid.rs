@@ -32,9 +32,9 @@ const RECOVERY_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Grid {
     pub plan: Plan,
     pub operator: Operator,
-    /// The spare one too.
+    /// All hosts, including the spare.
     pub hosts: Vec<Host>,
-    /// Those of the members.
+    /// The SQL addresses of the grid's members.
     pub gateways: watch::Sender<Vec<tokio_postgres::Config>>,
     /// The hosts whose instances the operator keeps running.
     wanted: RefCell<BTreeSet<Host>>,

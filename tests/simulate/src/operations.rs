@@ -1,4 +1,4 @@
-//! What an operator does to a grid in use. Each operation must complete whatever faults strike meanwhile.
+//! Maintenance operations on a grid in use. Each must complete whatever faults strike meanwhile.
 
 use anyhow::ensure;
 use clap::ValueEnum;

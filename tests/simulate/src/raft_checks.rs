@@ -20,7 +20,7 @@ pub(crate) struct Vote {
     pub is_committed: bool,
 }
 
-/// What is known of one Raft group. A failed check returns an error.
+/// The observed votes and entries of one Raft group. A failed check returns an error.
 #[derive(Default)]
 pub(crate) struct GroupHistory {
     /// By term.

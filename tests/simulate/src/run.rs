@@ -25,7 +25,7 @@ use crate::plan::{self, Episode, Overrides, Plan, pick};
 /// No run needs so much simulated time, unless it hangs.
 const RUN_MAX: Duration = Duration::from_mins(20);
 
-/// What a run that has passed leaves in its directory.
+/// The statistics of a run that has passed, stored in its directory.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub simulated: Duration,

@@ -125,7 +125,7 @@ pub(crate) enum Handshake {
 
 pub(crate) struct Network {
     pub now: u64,
-    /// Those that are not listed are sound.
+    /// A link that is not listed is sound.
     pub links: BTreeMap<(usize, usize), Link>,
     pub without_power: BTreeSet<usize>,
     pub ports: BTreeMap<(usize, u16), Port>,

@@ -174,7 +174,7 @@ impl Routing {
 pub(crate) enum Arbiters {
     /// All that can, because the clause names none.
     Any,
-    /// Those that are attached to these indexes of the named table.
+    /// The leaf indexes that are attached to these indexes of the named table.
     Of(Vec<u32>),
 }
 
