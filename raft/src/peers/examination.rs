@@ -5,8 +5,8 @@
 //! others, and makes the stalled peer examine its own. A peer is *lossy* if it keeps answering small probes while a
 //! large one stays unanswered. A peer that answers nothing is not lossy: elections and relays already deal with it.
 //!
-//! Calls go around a lossy peer if they can. An instance with which most peers are lossy is *impaired*, and gives up
-//! its leaderships. A wrong finding costs only speed.
+//! Calls go around a lossy peer if they can. An instance with which most responding peers are lossy is *impaired*,
+//! and gives up its leaderships. A wrong finding costs only speed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -96,7 +96,8 @@ impl Peers {
         self.shared.findings.state.lock().lossy.contains(&peer)
     }
 
-    /// Whether large messages are lost with at least two peers, and with most of those that were examined and answered.
+    /// Whether large messages are lost with most of the examined peers that answered. If there is only one peer, the
+    /// fault could be on either side, and neither is impaired.
     pub fn is_impaired(&self) -> bool {
         self.shared.findings.state.lock().is_impaired
     }
@@ -150,15 +151,15 @@ impl Peers {
                 |(peer, address): &(InstanceId, String)| self.examine(*peer, address.clone(), suspects.contains(peer));
             let results = join_all(peers.iter().map(examine)).await;
             let lossy = peers.iter().zip(&results).filter(|(_, result)| **result == Some(true));
-            self.record(lossy.map(|((peer, _), _)| *peer).collect(), results.iter().flatten().count());
+            self.record(lossy.map(|((peer, _), _)| *peer).collect(), &results);
             sleep(if self.lossy().is_empty() { PROBE_PAUSE } else { REPEAT_AFTER }).await;
         }
     }
 
-    fn record(&self, lossy: BTreeSet<InstanceId>, answering: usize) {
+    fn record(&self, lossy: BTreeSet<InstanceId>, results: &[Option<bool>]) {
         let before = {
             let mut state = self.shared.findings.state.lock();
-            state.is_impaired = lossy.len() >= 2 && 2 * lossy.len() > answering;
+            state.is_impaired = results.len() >= 2 && 2 * lossy.len() > results.iter().flatten().count();
             std::mem::replace(&mut state.lossy, lossy.clone())
         };
         for &peer in lossy.difference(&before) {

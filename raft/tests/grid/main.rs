@@ -7,6 +7,7 @@
 mod copies;
 mod elections;
 mod introductions;
+mod large_loss;
 mod leases;
 mod members;
 mod peers;

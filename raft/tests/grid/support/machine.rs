@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -35,6 +36,7 @@ pub struct Ledger {
     /// How many copies were installed, and how many checkpoints made for others.
     installs: Mutex<u32>,
     checkpoints: Mutex<u32>,
+    pub is_witness: AtomicBool,
 }
 
 impl Ledger {
@@ -48,6 +50,7 @@ impl Ledger {
             leaderships: Mutex::default(),
             installs: Mutex::default(),
             checkpoints: Mutex::default(),
+            is_witness: AtomicBool::new(false),
         })
     }
 
@@ -103,6 +106,10 @@ fn failed(error: io::Error) -> MachineFailed {
 }
 
 impl StateMachine for Ledger {
+    fn is_witness(&self) -> bool {
+        self.is_witness.load(Ordering::Relaxed)
+    }
+
     fn raft_state(&self) -> Result<Option<Bytes>, MachineFailed> {
         Ok(self.state.lock().raft.clone())
     }

@@ -17,7 +17,11 @@ pub enum Mode {
     Cut,
     /// Connections stay and take bytes, but nothing comes through.
     Frozen,
+    /// As with a wrong MTU: a connection stalls for good at its first request that is larger than a packet.
+    LargeLoss,
 }
+
+const PACKET_BYTES: usize = 1400;
 
 struct Shared {
     target: Mutex<Option<SocketAddr>>,
@@ -134,8 +138,11 @@ async fn forward(mut from: ReadHalf<Socket>, mut to: WriteHalf<Socket>, shared: 
         };
         // Looked at behind the reading, so that nothing that was sent after a change gets through as if before it.
         match mode.wait_for(|mode| *mode != Mode::Frozen).await {
-            Ok(now) if *now == Mode::Open => {}
+            Ok(now) if *now != Mode::Cut => {}
             _ => return,
+        }
+        if counts && length > PACKET_BYTES && *mode.borrow() == Mode::LargeLoss {
+            return std::future::pending().await;
         }
         if counts && !frames.take(&mut buffer[..length], shared) {
             return;

@@ -1,0 +1,87 @@
+//! A host that loses large packets gives up its leaderships, whatever else is wrong with its network.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join;
+use tokio::time::{sleep, timeout};
+
+use crate::simulate;
+use crate::support::{Grid, Mode, SET, command, element, until};
+
+/// Clients must be served within 5 s, and need some of that time to retry.
+const HANDOVER_MAX: Duration = Duration::from_secs(4);
+const LARGE: [u8; 4000] = [0; 4000];
+
+/// A grid whose leader is on host 1.
+async fn grid() -> (Grid, u64) {
+    let grid = Grid::with_sets(1).await;
+    let term = grid.move_leader(SET, 1).await;
+    grid.agreed(SET).await;
+    (grid, term)
+}
+
+/// Gives host 1 a large entry to replicate, and requires that it soon finds itself impaired and another host leads.
+async fn hands_over(grid: &Grid, term: u64) {
+    let _stalled = grid.group(1, SET).propose(term, command(1, &LARGE));
+    let impaired = until("it is impaired", || grid.running(1).peers.is_impaired());
+    timeout(HANDOVER_MAX, join(impaired, grid.leader_but(SET, Some(1)))).await.expect("it has made way");
+}
+
+#[test]
+fn a_leader_with_one_lossy_and_one_silent_peer_hands_over() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        grid.isolate(1, Mode::Frozen);
+        grid.links[&(1, 2)].set(Mode::LargeLoss);
+        grid.links[&(2, 1)].set(Mode::Open);
+        hands_over(&grid, term).await;
+        assert!(!grid.running(2).peers.is_impaired());
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn connections_that_keep_breaking_do_not_hide_the_loss() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        let set = |mode| [2, 3].into_iter().for_each(|peer| grid.links[&(1, peer)].set(mode));
+        // Sooner than a ping could show that a connection has stalled.
+        let resets = async {
+            loop {
+                sleep(Duration::from_millis(400)).await;
+                set(Mode::Cut);
+                sleep(Duration::from_millis(1)).await;
+                set(Mode::LargeLoss);
+            }
+        };
+        set(Mode::LargeLoss);
+        tokio::select! {
+            () = hands_over(&grid, term) => {}
+            () = resets => {}
+        }
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_witness_waits_for_the_sound_copy_to_catch_up_instead_of_handing_over_to_an_impaired_one() {
+    simulate(async || {
+        for (impaired, sound) in [(2, 3), (3, 2)] {
+            let (grid, term) = grid().await;
+            let witness = grid.group(1, SET);
+            grid.running(impaired).raft.set_unfit(true);
+            grid.links[&(1, sound)].set(Mode::Frozen);
+            witness.propose(term, command(1, b"")).await.unwrap();
+            // Only now, because a witness replies to no command.
+            grid.ledger(1, SET).is_witness.store(true, Ordering::Relaxed);
+            let thaw = async {
+                sleep(Duration::from_millis(50)).await;
+                grid.links[&(1, sound)].set(Mode::Open);
+            };
+            assert!(join(witness.abdicate(), thaw).await.0);
+            assert_eq!(*witness.watch_leader().borrow(), Some(element(1, sound)));
+            grid.stop().await;
+        }
+    });
+}
