@@ -25,6 +25,9 @@ use crate::types::GroupId;
 /// Most bytes in one write, so that nobody waits behind an endless batch.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 
+/// Room for the headers of a typical batch, which would otherwise be reallocated as it grows.
+const FRAMING_BYTES: usize = 128;
+
 /// A synced write is slow if it takes this long, plus a microsecond for each [`SLOW_BYTES_PER_MICROSECOND`].
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 const SLOW_BYTES_PER_MICROSECOND: usize = 20;
@@ -187,7 +190,10 @@ fn run(mut batches: Batches) {
     let _watch = EndOnPanic("the log writer panicked");
     while let Ok(first) = batches.operations.recv() {
         batches.collect(Some(first));
-        batches.write_all();
+        batches.write();
+        while !batches.slow.is_empty() && batches.collect(None) {
+            batches.write();
+        }
     }
 }
 
@@ -258,7 +264,8 @@ impl Batches {
     /// Writes the batch that was formed, and reports to its operations.
     fn write(&mut self) {
         let Some((waiting, syncs)) = self.batch.take() else { return };
-        let mut batch = WriteBatch::default();
+        let mut batch =
+            WriteBatch::with_capacity_bytes(waiting.iter().map(Operation::size).sum::<usize>() + FRAMING_BYTES);
         if let Some((key, value)) = self.progress.rider.lock().take_if(|_| syncs) {
             batch.put(key, value);
         }
