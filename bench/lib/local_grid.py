@@ -3,6 +3,7 @@
 import re
 import subprocess
 import time
+import urllib.request
 from pathlib import Path
 
 from servers import Server, free_ports, run
@@ -18,9 +19,10 @@ class LocalGrid(Server):
 
     def __init__(self, program: str, folder: str, first_port: int, instances: int) -> None:
         self.program, self.folder = program, folder
-        base = free_ports(2 * instances, first_port)
+        base = free_ports(3 * instances, first_port)
         self.ports = [*range(base, base + instances)]
         self.peer_ports = self.advertised_ports = [port + instances for port in self.ports]
+        self.http_ports = [port + instances for port in self.peer_ports]
         self.options: dict[str, str] = {}
         self.instances: list[subprocess.Popen[bytes]] = []
 
@@ -37,10 +39,18 @@ class LocalGrid(Server):
         statuses = (Path(f"/proc/{pid}/status").read_text(encoding="utf-8") for pid in self.roots)
         return [int(re.findall(r"RssAnon:\s+(\d+)", status)[0]) / 1024 for status in statuses]
 
+    def gauge(self, name: str) -> list[float]:
+        """The value of a metric without labels on each instance."""
+        opener, values = urllib.request.build_opener(urllib.request.ProxyHandler({})), []
+        for port in self.http_ports:
+            with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=10) as response:
+                values.append(float(re.findall(rf"(?m)^{name} (\S+)", response.read().decode())[0]))
+        return values
+
     def _launch(self) -> None:
         self.instances = []
-        ports = zip(self.ports, self.peer_ports, self.advertised_ports, strict=True)
-        for number, (sql, peer, advertised) in enumerate(ports, 1):
+        ports = zip(self.ports, self.peer_ports, self.advertised_ports, self.http_ports, strict=True)
+        for number, (sql, peer, advertised, http) in enumerate(ports, 1):
             options = {
                 "host": f"host{number}",
                 "data": f"{self.folder}/{number}",
@@ -48,6 +58,7 @@ class LocalGrid(Server):
                 "sql-listen": f"127.0.0.1:{sql}",
                 "peer-listen": f"127.0.0.1:{peer}",
                 "peer-address": f"127.0.0.1:{advertised}",
+                "http-listen": f"127.0.0.1:{http}",
                 "management-peers": self.managers,
                 "memory-limit": "512MiB",
             }

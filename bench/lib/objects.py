@@ -72,17 +72,20 @@ def schemas(grid: LocalGrid, connection: Connection) -> bool:
 
 
 def databases(grid: LocalGrid, connection: Connection) -> bool:
-    def idle() -> tuple[float, float]:
+    def idle() -> tuple[float, float, float]:
         time.sleep(SETTLE_SECONDS)
         before = grid.cpu()
         time.sleep(30)
-        return (grid.cpu() - before) / 30, statistics.mean(grid.anonymous_mib()) * 2**20 / 1e6
+        cores, resident = (grid.cpu() - before) / 30, statistics.mean(grid.anonymous_mib()) * 2**20
+        counted = sum(statistics.mean(grid.gauge(f"quorate_{name}_bytes")) for name in ("memory", "store_overhead"))
+        return cores, resident / 1e6, counted / 1e6
 
     before = idle()
     with ThreadPoolExecutor(2) as sessions:
         list(sessions.map(grid.sql, (f"CREATE DATABASE idle{number}" for number in range(DATABASES))))
-    cores, mb = (new - old for new, old in zip(idle(), before, strict=True))
+    cores, mb, counted_mb = (new - old for new, old in zip(idle(), before, strict=True))
     print(f"{DATABASES} idle databases add {mb:.0f} MB to an instance ({peers.verdict(mb < IDLE_MB_MAX)})")
+    print(f"Its memory limit counts {counted_mb:.0f} MB for them")
     print(f"They add {cores:.1%} of a core to the grid ({peers.verdict(cores < IDLE_CORES_MAX)})", flush=True)
     return mb < IDLE_MB_MAX and cores < IDLE_CORES_MAX
 

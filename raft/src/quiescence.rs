@@ -4,6 +4,7 @@
 //! its own, and its instance lists it in the shared heartbeat. A follower that confirms its entry stops openraft's
 //! election timer, and [`keep`] times the leader's silence in its place, with the same timeouts. A proposal, a change
 //! of members or leader, or a missing confirmation wakes the leader, whose next heartbeat wakes the followers.
+//! A quiescent element also frees its cached log entries, since no member needs them.
 //!
 //! Safety does not depend on any of this: quorum checks and read leases ask about votes, and never count heartbeats.
 //! For liveness, a follower's election timer is off only while [`keep`] watches that follower.
@@ -147,6 +148,7 @@ impl Inner {
                 let is_awake = state.mode == Mode::Awake;
                 if is_awake {
                     state.mode = Mode::Leading { term, applied };
+                    self.log.release_cache();
                 }
                 is_awake
             })
@@ -218,6 +220,7 @@ impl Inner {
                 let random = self.raft.config().new_rand_election_timeout::<AsyncRuntimeOf<Types>>();
                 state.mode = Mode::Following { timeout: self.leader_lease() + Duration::from_millis(random) };
                 self.raft.runtime_config().elect(false);
+                self.log.release_cache();
             }
             is_awake
         });

@@ -153,6 +153,13 @@ impl GroupLog {
         self.read(start, u64::MAX, READ_BYTES_MAX)
     }
 
+    /// Frees the cached entries that are on disk.
+    pub(crate) fn release_cache(&self) {
+        let mut tail = self.state.tail.lock();
+        tail.shrink(0);
+        tail.entries.shrink_to_fit();
+    }
+
     /// Index of the last entry that is on disk.
     pub(crate) fn flushed_index(&self) -> Option<u64> {
         self.state.tail.lock().flushed

@@ -740,3 +740,17 @@ async fn the_commit_position_survives_a_restart_and_lags_by_little() {
     let committed = open(&path).group(ONE).unwrap().read_committed().await.unwrap().expect("it was stored");
     assert!((28..40).contains(&committed.index), "{committed}");
 }
+
+#[tokio::test]
+async fn a_released_cache_holds_no_entry_and_the_log_goes_on() {
+    let (_directory, path) = temporary();
+    let (mut log, payload) = (open(&path).group(ONE).unwrap(), Bytes::from(vec![7; 100]));
+    let first =
+        RaftEntry { log_id: log_id(1, 0), payload: EntryPayload::Normal(Batch { commands: vec![payload.clone()] }) };
+    append(&mut log, vec![first]).await;
+    assert!(!payload.is_unique());
+    log.release_cache();
+    assert!(payload.is_unique());
+    append(&mut log, entries(1, 1..3)).await;
+    assert_eq!(Vec::from_iter(all(&mut log).await.iter().map(|entry| entry.log_id.index)), [0, 1, 2]);
+}

@@ -23,8 +23,8 @@ use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DataBlockIndexType, Env, FlushOptions, LogLevel,
-    MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
+    CompactOptions, DB, DBCompactionStyle, DBCompressionType, DataBlockIndexType, Env, FlushOptions, InfoLogger,
+    LogLevel, MemtableFactory, Options, ReadOptions, SliceTransform, WriteBatch, WriteOptions,
 };
 
 use self::cursor::RocksCursor;
@@ -249,9 +249,7 @@ impl RocksKv {
         options.set_max_file_opening_threads(1);
         // Shared out among RocksDB's 64 shards, a few files fill one for good, and any further file there is opened anew for each look-up.
         options.set_table_cache_num_shard_bits(0);
-        options.set_keep_log_file_num(2);
-        options.set_max_log_file_size(1 << 20);
-        options.set_log_level(LogLevel::Warn);
+        options.set_info_logger(logger(path));
         options.set_stats_dump_period_sec(0);
         options.set_max_manifest_file_size(32 << 20);
         options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
@@ -316,6 +314,17 @@ impl RocksKv {
     fn damaged(&self, error: &rocksdb::Error) -> StoreError {
         damaged(&self.path, error)
     }
+}
+
+/// Sends RocksDB's warnings to the instance's log. Its own `LOG` file costs each store a descriptor and 250 kB of memory.
+fn logger(path: &Path) -> InfoLogger {
+    let path = path.to_owned();
+    InfoLogger::new_callback_logger(LogLevel::Warn, move |level, text| match level {
+        LogLevel::Warn => tracing::info!(store = %path.display(), text, "RocksDB reports a warning"),
+        LogLevel::Error | LogLevel::Fatal => tracing::warn!(store = %path.display(), text, "RocksDB reports an error"),
+        // The dump of all options bypasses the logger's level.
+        LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
+    })
 }
 
 /// An error of the file system itself.
@@ -679,7 +688,7 @@ mod tests {
 
     #[test]
     fn the_write_buffers_of_an_idle_store_are_small_and_the_cache_gives_way_to_it() {
-        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(3 << 20, 64 << 20));
+        let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(4 << 20, 64 << 20));
         let open =
             |name| RocksKv::open(&folder.path().join(name), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
         let (kv, mut batch) = (open("first"), Batch::default());
@@ -693,11 +702,11 @@ mod tests {
             let cache = of_family(Family::Rows, rocksdb::properties::BLOCK_CACHE_CAPACITY);
             (memory.overhead_bytes() >> 10, cache >> 10)
         };
-        assert_eq!(kib(), (1024, 2048));
+        assert_eq!(kib(), (1536, 2560));
         let second = open("second");
-        assert_eq!(kib(), (2048, 1536), "half of the cache stays");
+        assert_eq!(kib(), (3072, 2048), "half of the cache stays");
         drop(second);
-        assert_eq!(kib(), (1024, 2048));
+        assert_eq!(kib(), (1536, 2560));
     }
 
     #[test]

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rocksdb::Cache;
 
-/// Empty write buffers, the metadata of column families, and the readers of a few files.
-const STORE_BYTES: usize = 1 << 20;
+/// Empty write buffers, the metadata of column families, the readers of a few files, and the allocator's gaps between
+/// them. `bench/objects databases` compares it with the resident memory.
+const STORE_BYTES: usize = 1536 << 10;
 
 /// The stores that share one block cache.
 pub(super) struct Overhead {
