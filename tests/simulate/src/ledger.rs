@@ -35,6 +35,8 @@ impl Ledger {
         client
             .execute("CREATE TABLE ledger (id bigint PRIMARY KEY, code bigint UNIQUE) DISTRIBUTE BY HASH (id)")
             .await?;
+        // The recovery from an eviction must report the view.
+        client.execute("CREATE MATERIALIZED VIEW entries AS SELECT id FROM ledger").await?;
         Ok(Ledger::default())
     }
 
