@@ -103,7 +103,8 @@ impl Writer {
             db,
             operations,
             slow: VecDeque::new(),
-            batch: None,
+            batch: Vec::new(),
+            syncs: false,
             synced: if skips_sync { WriteOptions::default() } else { synced() },
             unsynced: WriteOptions::default(),
             before_sync,
@@ -214,8 +215,10 @@ struct Batches {
     db: Arc<DB>,
     operations: Receiver<(Lane, Operation)>,
     slow: VecDeque<Operation>,
-    /// The operations of the next write, and whether it must be synced.
-    batch: Option<(Vec<Operation>, bool)>,
+    /// The operations of the next write.
+    batch: Vec<Operation>,
+    /// Whether that write must be synced.
+    syncs: bool,
     synced: WriteOptions,
     unsynced: WriteOptions,
     before_sync: Option<fn()>,
@@ -227,31 +230,30 @@ struct Batches {
 impl Batches {
     /// Forms the next batch, unless one is formed already. Returns whether there is one. Does not block.
     fn collect(&mut self, first: Option<(Lane, Operation)>) -> bool {
-        if self.batch.is_some() {
+        if !self.batch.is_empty() {
             assert!(first.is_none(), "an operation is taken from the queue only between two batches");
             return true;
         }
-        let (mut waiting, mut size, mut syncs) = (Vec::new(), 0, false);
+        let (mut size, mut syncs) = (0, false);
         for (lane, operation) in first.into_iter().chain(self.operations.try_iter()) {
             syncs = syncs || !matches!(lane, Lane::Relaxable(group) if self.progress.relaxed.lock().contains(&group));
             match lane {
                 Lane::Slow => self.slow.push_back(operation),
                 Lane::Fast | Lane::Relaxable(_) => {
                     size += operation.size();
-                    waiting.push(operation);
+                    self.batch.push(operation);
                 }
             }
             if size >= WRITE_BYTES_MAX {
                 break;
             }
         }
-        syncs |= !self.slow.is_empty();
-        waiting.extend(self.slow.pop_front());
-        if waiting.is_empty() {
+        self.syncs = syncs || !self.slow.is_empty();
+        self.batch.extend(self.slow.pop_front());
+        if self.batch.is_empty() {
             return false;
         }
         *self.progress.writing_since.lock() = Some(Instant::now());
-        self.batch = Some((waiting, syncs));
         true
     }
 
@@ -263,13 +265,15 @@ impl Batches {
 
     /// Writes the batch that was formed, and reports to its operations.
     fn write(&mut self) {
-        let Some((waiting, syncs)) = self.batch.take() else { return };
-        let mut batch =
-            WriteBatch::with_capacity_bytes(waiting.iter().map(Operation::size).sum::<usize>() + FRAMING_BYTES);
+        if self.batch.is_empty() {
+            return;
+        }
+        let (size, syncs) = (self.batch.iter().map(Operation::size).sum::<usize>(), self.syncs);
+        let mut batch = WriteBatch::with_capacity_bytes(size + FRAMING_BYTES);
         if let Some((key, value)) = self.progress.rider.lock().take_if(|_| syncs) {
             batch.put(key, value);
         }
-        for operation in &waiting {
+        for operation in &self.batch {
             for key in &operation.deletes {
                 batch.delete(key);
             }
@@ -290,13 +294,15 @@ impl Batches {
         self.check_wal();
         let time = self.progress.writing_since.lock().take().map(|since| since.elapsed()).unwrap_or_default();
         if syncs {
-            let is_slow = time >= SLOW_WRITE + Duration::from_micros((bytes / SLOW_BYTES_PER_MICROSECOND) as u64);
+            let is_slow = time
+                .checked_sub(SLOW_WRITE)
+                .is_some_and(|more| more.as_micros() >= (bytes / SLOW_BYTES_PER_MICROSECOND) as u128);
             let mut slow = self.progress.slow_writes.lock();
             *slow = if is_slow { (slow.0.saturating_add(1), slow.1 + time) } else { Default::default() };
             self.progress.syncs.fetch_add(1, Ordering::Relaxed);
             self.progress.synced.store(self.db.latest_sequence_number(), Ordering::Relaxed);
         }
-        for operation in waiting {
+        for operation in self.batch.drain(..) {
             (operation.done)(Ok(()));
         }
     }
