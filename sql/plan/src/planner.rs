@@ -81,7 +81,8 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
     let bodies = Vec::from_iter(parts.chain([&body]));
     let (effects, shares_storage) = (Effects::of(&body, &bodies, &binder), bodies.len() > 1 || checks_read_target);
     let defers_partitions = !shares_storage && may_defer_partitions(&body, effects);
-    let written = bodies.iter().filter_map(|body| body.bound_target()?.routing.as_ref()).filter(|_| !defers_partitions);
+    let written = bodies.iter().filter(|body| !defers_partitions && !writes_only_scanned_partitions(body));
+    let written = written.filter_map(|body| body.bound_target()?.routing.as_ref());
     used_partitions.extend(written.flat_map(|routing| &routing.tree.leaves).map(|leaf| leaf.id));
     binder.use_partitions(&used_partitions, matches!(body, Body::Utility(_)));
     Ok(Plan {
@@ -116,6 +117,13 @@ fn may_defer_partitions(body: &Body, effects: Effects) -> bool {
     let Body::Insert(insert) = body else { return false };
     insert.target.routing.as_ref().is_some_and(|routing| !routing.is_pruned)
         && !(insert.upsert.is_some() && effects.calls_routines)
+}
+
+/// Whether it is an UPDATE or DELETE that changes rows only in the partitions where its query finds them.
+fn writes_only_scanned_partitions(body: &Body) -> bool {
+    let Body::Change(change) = body else { return false };
+    change.found_by.is_some()
+        && change.target.routing.as_ref().is_some_and(|it| !it.tree.nodes.is_empty() && !it.may_move_rows())
 }
 
 impl Plan {

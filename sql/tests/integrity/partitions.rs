@@ -1,4 +1,4 @@
-//! An INSERT relies only on the partitions that its rows reach, even if its plan cannot tell which those are.
+//! A write relies only on the partitions that its rows reach; an INSERT even if its plan cannot tell which those are.
 
 use futures::executor::block_on;
 use quorate_sql::memory::MemoryDatabase;
@@ -40,6 +40,34 @@ fn an_insert_relies_only_on_the_partitions_of_its_rows() {
     ] {
         assert_eq!(block_on(relied_on(statement)), partitions, "{statement}");
     }
+}
+
+#[test]
+fn an_update_or_delete_relies_on_the_partitions_that_it_scans_unless_rows_may_move() {
+    for (statement, partitions) in [
+        ("UPDATE t SET v = 1 WHERE k = 1", &[1][..]),
+        ("DELETE FROM t WHERE k IN (1, 3)", &[1, 3]),
+        ("WITH gone AS (DELETE FROM t WHERE k = 3) UPDATE t SET v = 1 WHERE k = 1", &[1, 3]),
+        ("UPDATE t SET k = k + 1 WHERE k = 1", &[0, 1, 2, 3]),
+    ] {
+        let statement = format!("INSERT INTO t VALUES (1, 0); {statement}");
+        assert_eq!(block_on(relied_on(&statement)), partitions, "{statement}");
+    }
+}
+
+#[test]
+fn a_prepared_update_moves_rows_to_a_changed_partition_once_a_trigger_assigns_the_key() {
+    let mut session = session(MemoryDatabase::new());
+    let mut run = |sql| block_on(run(&mut session, sql)).map(drop).map_err(|error| error.code.as_str().to_owned());
+    run("CREATE TABLE t (k int, v int) PARTITION BY LIST (k); CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1);
+         CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2); INSERT INTO t VALUES (1, 0);
+         PREPARE one AS UPDATE t SET v = v + 1 WHERE k = 1; EXECUTE one;
+         CREATE FUNCTION move() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.k = 2; RETURN NEW; END';
+         CREATE TRIGGER move BEFORE UPDATE ON t1 FOR EACH ROW EXECUTE FUNCTION move()")
+    .unwrap();
+    run("BEGIN; EXECUTE one; ROLLBACK").unwrap();
+    run("ALTER TABLE t2 ADD CHECK (v < 0)").unwrap();
+    assert_eq!(run("EXECUTE one"), Err("23514".to_owned()));
 }
 
 #[test]

@@ -167,6 +167,14 @@ impl Routing {
     pub fn bound_leaf(&self, index: usize) -> Option<&LeafTarget> {
         self.leaves[index].get()
     }
+
+    /// Whether an UPDATE or DELETE may move a row to another leaf, by its SET clause or by a trigger.
+    pub(crate) fn may_move_rows(&self) -> bool {
+        // A routine may be declared immutable although it is not.
+        let may_change = |key: &Expr| key.must_await() || key.columns().iter().any(|it| self.assigned.contains(it));
+        self.tree.nodes.iter().flat_map(|node| &node.key.parts).any(may_change)
+            || self.tree.leaves.iter().any(|leaf| !leaf.triggers.is_empty())
+    }
 }
 
 /// The indexes of a leaf that decide ON CONFLICT.
