@@ -78,7 +78,7 @@ class DelayedGrid(LocalGrid):
 
     def __init__(self, program: str, folder: str, first_port: int) -> None:
         super().__init__(program, folder, first_port, instances=3)
-        base = free_ports(3, self.peer_ports[-1] + 1)
+        base = free_ports(3, self.http_ports[-1] + 1)
         self.advertised_ports = [*range(base, base + 3)]
         self.proxies = DelayProxies(dict(zip(self.advertised_ports, self.peer_ports, strict=True)))
 

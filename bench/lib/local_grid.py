@@ -39,7 +39,7 @@ class LocalGrid(Server):
         statuses = (Path(f"/proc/{pid}/status").read_text(encoding="utf-8") for pid in self.roots)
         return [int(re.findall(r"RssAnon:\s+(\d+)", status)[0]) / 1024 for status in statuses]
 
-    def gauge(self, name: str) -> list[float]:
+    def metric(self, name: str) -> list[float]:
         """The value of a metric without labels on each instance."""
         opener, values = urllib.request.build_opener(urllib.request.ProxyHandler({})), []
         for port in self.http_ports:

@@ -20,7 +20,7 @@ RATIO_MAX = 2
 DATABASES, IDLE_MB_MAX, IDLE_CORES_MAX = 100, 200, 0.05
 # A new database logs for some seconds, and its store is flushed within the next 30.
 SETTLE_SECONDS = 50
-ROWS = 1_000_000
+ROWS, INCREMENT_ROWS_MAX = 1_000_000, 1000
 
 
 def cpu_ms(grid: LocalGrid, connection: Connection, statements: list[str]) -> float:
@@ -38,7 +38,7 @@ def judge(subject: str, few: float, many: float) -> bool:
 
 
 def partitions(grid: LocalGrid, connection: Connection) -> bool:
-    constant, late, prepared = [], [], []
+    constant, late, prepared, updated = [], [], [], []
     for count in (10, 1000):
         connection.execute(f"CREATE TABLE p{count} (id int, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
         for day in range(count):
@@ -51,11 +51,14 @@ def partitions(grid: LocalGrid, connection: Connection) -> bool:
         connection.execute(f"PREPARE into{count} (int, int) AS {insert('$1', '$2')}")
         executions = [f"EXECUTE into{count} ({row}, {row % count})" for row in range(500, 1000)]
         prepared.append(cpu_ms(grid, connection, executions))
+        updates = [f"UPDATE p{count} SET id = id + 1000 WHERE id = {row} AND day = {row % count}" for row in range(500)]
+        updated.append(cpu_ms(grid, connection, updates))
     return all(
         [
             judge("INSERT beside 10 and 1,000 partitions", *constant),
             judge("The same with a key that is computed at run time", *late),
             judge("The same with parameters", *prepared),
+            judge("UPDATE with a constant key", *updated),
         ]
     )
 
@@ -77,9 +80,12 @@ def databases(grid: LocalGrid, connection: Connection) -> bool:
         before = grid.cpu()
         time.sleep(30)
         cores, resident = (grid.cpu() - before) / 30, statistics.mean(grid.anonymous_mib()) * 2**20
-        counted = sum(statistics.mean(grid.gauge(f"quorate_{name}_bytes")) for name in ("memory", "store_overhead"))
+        counted = sum(statistics.mean(grid.metric(f"quorate_{name}_bytes")) for name in ("memory", "store_overhead"))
         return cores, resident / 1e6, counted / 1e6
 
+    # The block cache of a smaller limit could not give up the charge for all stores.
+    grid.options["memory-limit"] = "2GiB"
+    grid.restart()
     before = idle()
     with ThreadPoolExecutor(2) as sessions:
         list(sessions.map(grid.sql, (f"CREATE DATABASE idle{number}" for number in range(DATABASES))))
@@ -91,27 +97,28 @@ def databases(grid: LocalGrid, connection: Connection) -> bool:
 
 
 def increment(grid: LocalGrid, connection: Connection) -> bool:
-    def backup_ms() -> float:
-        before = grid.cpu()
-        grid.admin(f"dbBackup bench -to {location} -incremental")
-        return (grid.cpu() - before) * 1000
+    def rows_read() -> float:
+        return sum(grid.metric("quorate_compared_rows_total"))
 
-    def one_row_ms() -> float:
+    def back_up(subject: str) -> float:
         grid.sql("UPDATE many SET n = n + 1 WHERE id = 7")
-        return backup_ms()
+        earlier_rows, before = rows_read(), grid.cpu()
+        grid.admin(f"dbBackup bench -to {location} -incremental")
+        ms, rows = (grid.cpu() - before) * 1000, rows_read() - earlier_rows
+        print(f"{subject}: {ms:.0f} ms, {rows:.0f} rows read", flush=True)
+        return rows
 
     with tempfile.TemporaryDirectory(prefix="quorate-bench-") as location:
         connection.execute("CREATE TABLE many (id int PRIMARY KEY, n int)")
         for first in range(0, ROWS, 10_000):
             connection.execute(f"INSERT INTO many SELECT generate_series({first}, {first + 9999}), 0")
         time.sleep(35)
-        full, first_increment = backup_ms(), one_row_ms()
+        back_up(f"A full backup of {ROWS} rows")
+        first_increment = back_up("An increment of one row")
         grid.restart()
-        restarted = one_row_ms()
-    print(
-        f"A full backup of {ROWS} rows: {full:.0f} ms; one row: {first_increment:.0f}; after a restart: {restarted:.0f}"
-    )
-    return True
+        is_met = max(first_increment, back_up("The same after a restart")) < INCREMENT_ROWS_MAX
+    print(f"Increments read under {INCREMENT_ROWS_MAX} rows: {peers.verdict(is_met)}")
+    return is_met
 
 
 CASES: dict[str, Callable[[LocalGrid, Connection], bool]] = {

@@ -113,6 +113,8 @@ metrics! {
              counted.";
         BACKUP_UPLOADED: counter quorate_backup_uploaded_bytes_total()
             "Size of the backup chunks that this instance has written to backup locations, in bytes.";
+        COMPARED_ROWS: counter quorate_compared_rows_total()
+            "Rows that this instance has read at an epoch, or compared between two, as backups do.";
         UNAVAILABLE_REPLICA_SETS: gauge quorate_database_unavailable_replica_sets(database)
             "Number of the database's replica sets that have no majority. 0 for a database that was unloaded on \
              purpose. While management is unavailable, it is derived from this instance's connections.";

@@ -165,6 +165,7 @@ impl Observed {
         text.counter(metrics::TWO_PHASE_COMMITS, quorate_txn::coordinator::totals::TWO_PHASE_COMMITS.get());
         text.counter(metrics::BULK_LOADED, quorate_txn::coordinator::totals::BULK_LOADED.get());
         text.counter(metrics::BACKUP_UPLOADED, quorate_backup::uploaded_bytes());
+        text.counter(metrics::COMPARED_ROWS, quorate_txn::store::compared_rows());
         let (samples, sampling_time) = quorate_data::sampling_totals();
         text.counter(metrics::TABLE_SAMPLES, samples);
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);

@@ -1,6 +1,7 @@
 //! The rows in which two cuts differ, a page at a time. Both must be epochs that are readable.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
@@ -27,6 +28,13 @@ pub(crate) struct Comparison<'a> {
     page: ChangePage,
     bytes: usize,
     work: usize,
+}
+
+static COMPARED_ROWS: AtomicU64 = AtomicU64::new(0);
+
+/// The number of rows that all comparisons of this process have read.
+pub fn compared_rows() -> u64 {
+    COMPARED_ROWS.load(Ordering::Relaxed)
 }
 
 impl<'a> Comparison<'a> {
@@ -84,6 +92,7 @@ impl<'a> Comparison<'a> {
 
     fn went_past(&mut self, key: &[u8]) -> ControlFlow<()> {
         self.work += 1;
+        COMPARED_ROWS.fetch_add(1, Ordering::Relaxed);
         if self.bytes < PAGE_BYTES && self.work < PAGE_WORK {
             return ControlFlow::Continue(());
         }

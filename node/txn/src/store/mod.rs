@@ -35,6 +35,7 @@ use crate::clock::Timestamp;
 use crate::codec::{self, Malformed, Reader};
 use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
 use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
+pub use changes::compared_rows;
 use gaps::Gaps;
 use journal::{Journal, PREFIX_JOURNAL, Windows};
 use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};

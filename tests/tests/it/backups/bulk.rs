@@ -23,6 +23,12 @@ async fn each_leader_uploads_its_rows_and_a_restore_loads_them_in_sorted_batches
     let changes = "DELETE FROM t WHERE id % 10 = 0; UPDATE t SET v = 'new' WHERE id % 10 = 1";
     grid.session(1).batch(changes).await.unwrap();
     assert_eq!(taken(&grid, &backup).await.rows, u64::from(ROWS / 5));
+    let compared = async || metric(&addresses, "quorate_compared_rows_total").await.unwrap().iter().sum::<u64>();
+    let earlier = compared().await;
+    grid.session(1).batch("UPDATE t SET v = 'newer' WHERE id = 1").await.unwrap();
+    assert_eq!(taken(&grid, &backup).await.rows, 1);
+    let read = compared().await - earlier;
+    assert!(earlier >= ROWS.into() && (1..1000).contains(&read), "{earlier} rows, and then {read}");
     let digest = "SELECT count(*), sum(id * length(v)), min(v), max(v) FROM t";
     let before = grid.session(1).rows(digest).await.unwrap();
     destroy(&grid).await;
