@@ -82,7 +82,8 @@ impl Observed {
         if running.stop.drained.is_cancelled() {
             return Err("it is draining");
         }
-        if running.peers.is_impaired() {
+        // With one lossy peer and no other that responds, both ends are impaired, and this may be the sound one.
+        if running.peers.is_impaired() && running.peers.lossy().len() >= 2 {
             return Err("large packets between it and most other instances are lost");
         }
         if orders.model.as_ref().is_some_and(|model| super::bootstrap::is_unfinished(&self.config, model)) {
