@@ -186,7 +186,8 @@ impl Founding {
         let waiting = others.into_iter().filter_map(|(address, greeting)| Some((address, greeting.ok()?))).collect();
         let level = answers.iter().filter_map(|(_, greeting)| Some(greeting.as_ref().ok()?.level)).min();
         let founders = gathering::founders(name, &self.spec, answers, waiting)?;
-        Ok((founders, level.unwrap_or(FIRST_LEVEL)))
+        let level_max = if quorate_txn::failpoint::holds("grid.level") { NEWEST_LEVEL - 1 } else { NEWEST_LEVEL };
+        Ok((founders, level.unwrap_or(FIRST_LEVEL).min(level_max)))
     }
 
     /// Whether this instance is in a grid.

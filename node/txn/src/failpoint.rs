@@ -35,8 +35,9 @@ pub const JOBS: &[&str] = &["job.backup", "job.distribution"];
 pub const STEPS: &[&str] = &["element.open", "element.close", "element.destroy"];
 
 /// What stands still, `NAME=hold`: a step of an element until something else is wanted of it, or for ever all that serves sessions and transactions,
-/// or a distribution whose end is not recorded yet.
-pub const PAUSES: &[&str] = &["element.close", "instance.serving", "distribution.reached"];
+/// or a distribution whose end is not recorded yet. With `grid.level`, a new grid is one feature level behind until it is
+/// finalized.
+pub const PAUSES: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
 
 /// Rules of the protocol that are left out, `NAME=break`, to show that a test of the whole would notice. The grid then loses and invents data.
 pub const RULES: &[&str] = &[

@@ -32,6 +32,7 @@ pub(crate) const RARE_PATHS: &[&str] = &[
     "large packets to or from another instance are lost",
     "no replica set can be reached",
     "retrying the distribution",
+    "upgrade finalized",
     "the machine stopped at durability 0",
     "management was recovered by force",
     "partial results were read",

@@ -25,9 +25,16 @@ pub(crate) enum Operation {
     Redistribute,
     /// Makes a standby the active management instance.
     SwitchManager,
+    /// Finalizes an upgrade. The grid is created at the previous feature level.
+    Finalize,
 }
 
 impl Operation {
+    /// Whether clients must be served meanwhile, even beside a faulty host. The others stop a host or the database.
+    pub(crate) fn keeps_serving(self) -> bool {
+        !matches!(self, Operation::Drain | Operation::Replace | Operation::Reload)
+    }
+
     pub(crate) async fn perform(self, grid: &Grid, mut rng: StdRng) -> anyhow::Result<()> {
         let (operator, host) = (&grid.operator, pick(grid.members(), &mut rng));
         match self {
@@ -45,6 +52,7 @@ impl Operation {
                 operator.insist(&format!("dbOpen {DATABASE}")).await
             }
             Operation::Redistribute => redistribute(grid, &mut rng).await,
+            Operation::Finalize => operator.insist("gridUpgrade --finalize").await,
             Operation::SwitchManager => {
                 let wanted = host_name(grid.hosts[rng.random_range(0..MANAGERS)]);
                 eventually(COMMAND_MAX, async || {

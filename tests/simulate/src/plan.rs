@@ -37,6 +37,9 @@ const LIMITS: [(&str, &str); 8] = [
     ("leaders_follow_load", "off"),
 ];
 
+/// These need the newest feature level.
+const NEWEST_WORKLOADS: [&str; 3] = ["booking", "changes", "parent-lock"];
+
 /// Options that replace a seed's choices.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Instead of the seed's choice")]
@@ -193,10 +196,23 @@ impl Plan {
         for episode in &mut plan.episodes {
             episode.length = overrides.fault_time.unwrap_or(episode.length);
         }
+        if plan.is_upgraded() {
+            // The other placements are features of the newest level.
+            plan.placement = Placement::Hash;
+            if overrides.workloads.is_empty() {
+                let older = Vec::from_iter(workload::ALL.iter().filter(|kind| !NEWEST_WORKLOADS.contains(&kind.name)));
+                plan.workloads = older.choose_multiple(rng, workloads).copied().collect();
+            }
+        }
         let mut keys = toml::toml! { single_host = true data = "data" };
         keys.extend(plan.keys());
         Config::from_table(&keys, None)?;
         Ok(plan)
+    }
+
+    /// Whether the grid begins at the previous feature level.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.episodes.iter().any(|episode| episode.operation == Some(Operation::Finalize))
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = (String, toml::Value)> {

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::grid::{DATABASE, Grid, IDLE_DATABASE, host_name};
 use crate::liveness::{self, Probes};
 use crate::observer;
+use crate::operations::Operation;
 use crate::plan::{self, Episode, Overrides, Plan, pick};
 
 /// No run needs so much simulated time, unless it hangs.
@@ -39,7 +40,9 @@ impl Summary {
 /// Runs a seed and prints its result. Returns whether it has passed.
 pub(crate) fn run(seed: u64, overrides: &Overrides, out: Option<PathBuf>, log: Option<&str>) -> anyhow::Result<bool> {
     let plan = Plan::new(seed, overrides)?;
-    quorate_txn::failpoint::arm(&overrides.failpoint).map_err(anyhow::Error::msg)?;
+    let mut failpoints = overrides.failpoint.clone();
+    failpoints.extend(plan.is_upgraded().then(|| "grid.level=hold".to_owned()));
+    quorate_txn::failpoint::arm(&failpoints).map_err(anyhow::Error::msg)?;
     let temporary =
         out.is_none().then(|| tempfile::Builder::new().prefix("quorate-simulate-").tempdir()).transpose()?;
     let directory = out.or(temporary.as_ref().map(|own| own.path().to_owned())).context("a directory was chosen")?;
@@ -144,8 +147,9 @@ async fn run_episode(grid: &Grid, episode: &Episode, probes: &Probes, rng: &mut 
     let Episode { faults, is_scattered, operation, length } = episode;
     sleep(Duration::from_millis(rng.random_range(500..1500))).await;
     let victim = pick(grid.members(), rng);
-    let is_one_host =
-        !is_scattered && operation.is_none() && faults.iter().all(|fault| fault.spares_others(grid.plan.k));
+    let is_one_host = !is_scattered
+        && operation.is_none_or(Operation::keeps_serving)
+        && faults.iter().all(|fault| fault.spares_others(grid.plan.k));
     let mut strikes = Vec::new();
     for fault in faults {
         let victim = if *is_scattered { pick(grid.members(), rng) } else { victim };
@@ -165,7 +169,10 @@ async fn run_episode(grid: &Grid, episode: &Episode, probes: &Probes, rng: &mut 
             if !is_one_host {
                 return Ok(());
             }
-            if matches!(faults[..], [fault] if fault.shows_in_status()) && *length >= liveness::DETECTION_MAX {
+            if operation.is_none()
+                && matches!(faults[..], [fault] if fault.shows_in_status())
+                && *length >= liveness::DETECTION_MAX
+            {
                 liveness::check_status(grid, victim).await?;
             }
             if grid.plan.has_idle_database {

@@ -63,6 +63,11 @@ fn the_advice_recovers_from_one_replica_set_without_copies_beside_another_withou
 }
 
 #[test]
+fn an_upgrade_is_finalized_under_load_while_a_host_is_cut_off() {
+    passes(1, "--hosts 3 --workloads bank,schema --faults finalize+partition,kill --fault-time 2s --disaster none");
+}
+
+#[test]
 fn wrong_options_are_refused_with_their_remedy() {
     for (line, remedy) in [
         ("run 1 --faults kill+flood", "use kill, power-cut"),
