@@ -196,8 +196,14 @@ impl Plan {
         for episode in &mut plan.episodes {
             episode.length = overrides.fault_time.unwrap_or(episode.length);
         }
+        // The other placements are features of the newest level.
+        if plan.is_upgraded() && overrides.placement.is_some_and(|placement| placement != Placement::Hash) {
+            ensure!(overrides.faults.is_empty(), "finalize needs --placement hash");
+            for episode in &mut plan.episodes {
+                episode.operation.take_if(|operation| *operation == Operation::Finalize);
+            }
+        }
         if plan.is_upgraded() {
-            // The other placements are features of the newest level.
             plan.placement = Placement::Hash;
             if overrides.workloads.is_empty() {
                 let older = Vec::from_iter(workload::ALL.iter().filter(|kind| !NEWEST_WORKLOADS.contains(&kind.name)));
