@@ -8,6 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use quorate_platform::Socket;
 use quorate_tls::{Protocol, Stream};
@@ -18,7 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::frame::{Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, let_others_pass, read_welcome};
 use super::introduction::{self, Apart, Peer};
-use super::{CallError, Class, MESSAGE_BYTES_MAX, SILENCE_MAX, Shared, server};
+use super::{CallError, Class, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, relay, server};
 use crate::beat;
 use crate::types::InstanceId;
 
@@ -282,6 +284,8 @@ impl Task {
         let mut has_called = false;
         // When the oldest unanswered ping was sent.
         let mut pinged: Option<Instant> = None;
+        // Pending only while that ping is overdue.
+        let mut detour: Option<BoxFuture<'static, bool>> = None;
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -289,14 +293,14 @@ impl Task {
                     written?;
                     // A peer that keeps taking in a long message is not silent; short ones fit into the buffers of one that hangs.
                     if !out.is_empty() {
-                        heard = Instant::now();
+                        (heard, detour) = (Instant::now(), None);
                     }
                 }
                 read = reader.read_buf(&mut buffer) => {
                     if read? == 0 {
                         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection"));
                     }
-                    heard = Instant::now();
+                    (heard, detour) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
                         self.answer(frame);
                     }
@@ -310,6 +314,12 @@ impl Task {
                         out.put(&frame);
                     }
                 }
+                Some(answers) = OptionFuture::from(detour.as_mut()) => {
+                    if answers {
+                        return Err(io::Error::new(io::ErrorKind::TimedOut, "stalled, while a third instance reaches the peer"));
+                    }
+                    detour = None;
+                }
                 () = &mut ping => {
                     ping.set(beat(PING_INTERVAL));
                     if heard.elapsed() > SILENCE_MAX {
@@ -318,6 +328,9 @@ impl Task {
                     pinged.take_if(|at| *at <= heard);
                     if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
                         shared.findings.suspect(self.to);
+                        if detour.is_none() && self.hello.class == Hello::class(Class::Bulk) {
+                            detour = Some(relay::answers_by_detour(Peers { shared }, self.to).boxed());
+                        }
                     }
                     // Hearing is not enough: the other side listens for silence as well.
                     if !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2 {

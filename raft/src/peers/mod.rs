@@ -6,6 +6,7 @@
 //!
 //! A call that fails says whether the peer can have seen it: [`CallError::NotSent`] certainly not, [`CallError::Lost`] perhaps. The connection is
 //! dropped, and all its calls are lost, when the socket breaks or when the peer is silent for [`SILENCE_MAX`] although it was asked.
+//! A silent bulk connection is dropped sooner if the peer answers through a third instance.
 //! [`Peers::call_around`] finds its way by a third instance where there is no connection, or one that loses large
 //! messages ([`examination`]).
 //!

@@ -8,12 +8,13 @@
 //! another third instance only if the one before it certainly did not send it: it reaches the target at most once, as a direct one does.
 
 use std::future::ready;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::{CallError, Class, Peers, ServiceId};
+use super::{CallError, Class, Peers, ServiceId, examination};
 use crate::types::InstanceId;
 
 /// The number of this service; members of a grid have it without registering it.
@@ -25,6 +26,9 @@ const TRIED_MAX: usize = 4;
 /// Before a longer message is sent to a third instance, that one is asked whether it reaches the target: while a leader is looked for, this
 /// happens many times a second, and mostly in vain.
 const SENT_UNASKED: usize = 16 << 10;
+
+/// A peer that resumes after a pause answers on all connections at about the same time, in any order.
+const DIRECT_ANSWER_LAG: Duration = Duration::from_millis(200);
 
 /// Target and service in front of a message.
 const HEAD_BYTES: usize = 5;
@@ -70,6 +74,19 @@ pub(super) async fn call(
         }
     }
     Err(direct)
+}
+
+/// Whether a peer answers by way of a third instance. A direct connection that is still stalled when this returns
+/// `true` is at fault itself, and its calls need not wait for [`SILENCE_MAX`](super::SILENCE_MAX).
+pub(super) async fn answers_by_detour(peers: Peers, to: InstanceId) -> bool {
+    let direct = CallError::NotSent { to, reason: "the connection has stalled".into() };
+    // An older binary refuses the probe.
+    let answer = call(&peers, to, examination::SERVICE, &Bytes::new(), direct).await;
+    let answers = matches!(answer, Ok(_) | Err(CallError::Refused { .. }));
+    if answers {
+        tokio::time::sleep(DIRECT_ANSWER_LAG).await;
+    }
+    answers
 }
 
 /// Whether another instance has a connection to `to`; `None` if it does not say. One that was not wanted there so far is begun.

@@ -15,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use uuid::Uuid;
 
+use crate::simulate;
 use crate::support::{Grid, Mode, Proxy, until};
 
 pub const NOTE: u8 = FIRST_FREE_SERVICE;
@@ -394,4 +395,34 @@ async fn a_peer_without_a_connection_is_called_by_way_of_another_at_most_once() 
     target.shut_down().await;
     let lost = waiting.await.unwrap();
     assert!(matches!(lost, Err(CallError::Lost { to: 2, .. })), "{lost:?}");
+}
+
+#[test]
+fn a_silent_link_is_bypassed_early_but_a_peer_that_pauses_is_waited_for() {
+    simulate(async || {
+        let grid = Grid::start(3).await;
+        let caller = &grid.running(1).peers;
+        for instance in 1..=3 {
+            grid.running(instance).peers.register(NOTE, Arc::new(Notes::default()));
+        }
+        for (from, to) in [(1, 2), (1, 3), (3, 2)] {
+            grid.running(from).peers.call(to, Class::Bulk, NOTE, number(1)).await.unwrap();
+        }
+        grid.isolate(2, Mode::Frozen);
+        let resume = async {
+            tokio::time::sleep(SILENCE_MAX * 2 / 3).await;
+            grid.links[&(3, 2)].set(Mode::Open);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            grid.isolate(2, Mode::Open);
+        };
+        assert_eq!(tokio::join!(caller.call_around(2, NOTE, number(2)), resume).0, Ok(number(2)));
+
+        grid.links[&(1, 2)].set(Mode::Frozen);
+        let began = Instant::now();
+        let lost = caller.call_around(2, NOTE, number(4)).await;
+        assert!(matches!(lost, Err(CallError::Lost { to: 2, .. })), "{lost:?}");
+        assert_eq!(caller.call_around(2, NOTE, number(5)).await, Ok(number(5)));
+        assert!(began.elapsed() < SILENCE_MAX * 2 / 3, "{:?}", began.elapsed());
+        grid.stop().await;
+    });
 }
