@@ -467,6 +467,9 @@ impl Group {
             return;
         }
         self.inner.witnessed.expect(Trigger::ProcessEnded);
+        if let Some((_, leader)) = self.leader_hint().filter(|(_, leader)| gone.contains(leader)) {
+            crate::succession::until_quorum_has_lost(self.inner.host.peers(), self, leader).await;
+        }
         let first = id.set as usize % left.len();
         left.rotate_left(first);
         left.sort_by_key(|voter| self.knows_as_witness(*voter));

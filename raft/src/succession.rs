@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 
 use crate::group::Group;
 use crate::host::Groups;
@@ -16,6 +18,9 @@ use crate::types::{ElementId, InstanceId};
 
 /// How long all successions after one event may take; an election as after silence comes soon then.
 const SUCCESSION_MAX: Duration = Duration::from_secs(1);
+
+/// The pause before a voter that still has a connection from the leader is asked again.
+const ASK_AGAIN: Duration = Duration::from_millis(20);
 
 /// How often an instance that nobody calls asks whether anybody can.
 const LONELY_LOOK: Duration = crate::CALM.saturating_mul(3);
@@ -44,6 +49,32 @@ pub(crate) async fn succeed(peers: Peers, groups: Arc<Groups>) {
         // One group that hangs must not keep the others from the next leader's end.
         drop(tokio::time::timeout(SUCCESSION_MAX, successions).await);
     }
+}
+
+/// Waits until the voters without a connection from the instance `leader` are a quorum, which may be never.
+///
+/// A firewall can refuse connections just as a host without the process does. A succession skips the pre-vote, so one
+/// voter behind such a firewall would depose a sound leader.
+pub(crate) async fn until_quorum_has_lost(peers: &Peers, group: &Group, leader: InstanceId) {
+    let (voters, own) = (group.voters(), group.element());
+    let has_lost = async |(voter, instance): (ElementId, InstanceId)| {
+        while voter != own && peers.is_called_by(instance, leader).await != Some(false) {
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+        voter
+    };
+    let mut answers = FuturesUnordered::new();
+    for (voter, instance) in voters.electorate() {
+        answers.extend((instance != leader).then(|| has_lost((voter, instance))));
+    }
+    let mut agreed = BTreeSet::new();
+    while let Some(voter) = answers.next().await {
+        agreed.insert(voter);
+        if voters.is_quorum(&agreed) {
+            return;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Hands over what is led here as long as this instance can call others but none can call it: behind a firewall that lets nothing in, or with a

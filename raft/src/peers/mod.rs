@@ -420,6 +420,11 @@ impl Peers {
         relay::reaches(self, from, to).await
     }
 
+    /// Whether `from` has a connection to a peer; `None` if it does not say.
+    pub(crate) async fn is_called_by(&self, peer: InstanceId, from: InstanceId) -> Option<bool> {
+        relay::is_called_by(self, peer, from).await
+    }
+
     /// Whether the last attempt to reach a peer found nobody; `None` if nothing was tried yet.
     pub fn unreachable(&self, instance: InstanceId) -> Option<bool> {
         let links = self.shared.links.lock();

@@ -33,6 +33,9 @@ const DIRECT_ANSWER_LAG: Duration = Duration::from_millis(200);
 /// Target and service in front of a message.
 const HEAD_BYTES: usize = 5;
 
+/// The message that asks about connections from the target instead of to it.
+const INCOMING: &[u8] = b"<";
+
 /// First byte of a refusal: what became of the call between the third instance and the target.
 const NOT_SENT: u8 = b'n';
 const LOST: u8 = b'l';
@@ -91,7 +94,17 @@ pub(super) async fn answers_by_detour(peers: Peers, to: InstanceId) -> bool {
 
 /// Whether another instance has a connection to `to`; `None` if it does not say. One that was not wanted there so far is begun.
 pub(super) async fn reaches(peers: &Peers, other: InstanceId, to: InstanceId) -> Option<bool> {
-    match peers.call(other, Class::Bulk, SERVICE, enclose(to, SERVICE, &[])).await {
+    ask(peers, other, to, &[]).await
+}
+
+/// Whether `from` has a connection to another instance, as that instance sees it. An older binary answers as to
+/// [`reaches`].
+pub(super) async fn is_called_by(peers: &Peers, other: InstanceId, from: InstanceId) -> Option<bool> {
+    ask(peers, other, from, INCOMING).await
+}
+
+async fn ask(peers: &Peers, other: InstanceId, about: InstanceId, question: &[u8]) -> Option<bool> {
+    match peers.call(other, Class::Bulk, SERVICE, enclose(about, SERVICE, question)).await {
         Ok(_) => Some(true),
         Err(CallError::Refused { .. }) => Some(false),
         Err(_) => None,
@@ -104,7 +117,9 @@ pub(super) fn pass_on(peers: Peers, mut message: Bytes) -> BoxFuture<'static, Re
         return ready(Err(refusal(NOT_SENT, "the message is cut short"))).boxed();
     }
     let (to, service) = (message.get_u32(), message.get_u8());
-    if !peers.is_connected(to) {
+    let asks_incoming = service == SERVICE && message == INCOMING;
+    let is_connected = if asks_incoming { peers.incoming().borrow().contains_key(&to) } else { peers.is_connected(to) };
+    if !is_connected {
         return ready(Err(refusal(NOT_SENT, "no connection from here either"))).boxed();
     }
     if service == SERVICE {

@@ -76,6 +76,22 @@ fn a_leader_whose_process_has_ended_is_succeeded_without_waiting_for_its_silence
 }
 
 #[test]
+fn a_follower_whose_connections_to_the_leader_are_refused_does_not_depose_it() {
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        let term = grid.move_leader(SET, 1).await;
+        grid.agreed(SET).await;
+        grid.links[&(1, 2)].set(Mode::Cut);
+        // Nobody listens there.
+        grid.running(2).peers.set_address(1, "127.0.0.1:1");
+        until("it takes the leader's process for ended", || grid.running(2).peers.has_ended(1)).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(grid.leader(SET).await, (1, term));
+        grid.stop().await;
+    });
+}
+
+#[test]
 fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
     simulate(async || {
         let mut grid = Grid::start(5).await;
