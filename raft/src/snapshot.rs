@@ -126,25 +126,33 @@ impl Outgoing {
             .then(|| Duration::from_secs_f64(bytes as f64 * limited.len() as f64 / *bandwidth as f64))
     }
 
+    /// Removes the copies that no transfer uses, if they have expired or are obsolete for their target.
+    fn discard(&self, is_obsolete: impl Fn(ElementId, &Copy) -> bool) {
+        let mut copies = self.copies.lock();
+        let discarded = Vec::from_iter(copies.extract_if(|target, (copy, used)| {
+            Arc::strong_count(copy) == 1 && (used.elapsed() >= KEEP || is_obsolete(*target, copy))
+        }));
+        if !discarded.is_empty() {
+            // Their files may be the last links to gigabytes.
+            quorate_platform::spawn_blocking(move || drop(discarded));
+        }
+    }
+
     /// The applied state of the oldest copy under way. Lets go of copies whose transfer broke and did not go on.
     pub(crate) fn least(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
-        let mut copies = self.copies.lock();
-        let expired: Vec<_> =
-            copies.extract_if(|_, (copy, used)| Arc::strong_count(copy) == 1 && used.elapsed() >= KEEP).collect();
-        if !expired.is_empty() {
-            // Their files may be the last links to gigabytes.
-            quorate_platform::spawn_blocking(move || drop(expired));
-        }
+        self.discard(|_, _| false);
+        let copies = self.copies.lock();
         let least = copies.values().map(|(copy, _)| copy).min_by(|a, b| a.last.cmp(&b.last))?;
         Some((least.last, least.membership.clone()))
     }
 
     /// From where on the log is needed by elements that were sent a copy. `last`: its end; `matched`: how far an element is known to have it.
     pub(crate) fn needed(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
-        // Lets go of what has expired.
-        self.least();
+        // The target may have caught up under another leader.
+        self.discard(|target, copy| matched(target) >= Some(copy.last_index()));
         let copies = self.copies.lock();
-        let mut needed: Option<u64> = None;
+        // Every target goes on behind the oldest copy, so a log without those entries would make it need another.
+        let mut needed = copies.values().map(|(copy, _)| copy.last_index()).min();
         self.behind.lock().retain(|element, place| {
             if let Some(matched) = matched(*element).filter(|matched| *matched > place.from) {
                 *place = Behind { from: matched, moved: Instant::now(), follows: true };
@@ -197,6 +205,10 @@ impl Drop for Copy {
 }
 
 impl Copy {
+    fn last_index(&self) -> u64 {
+        self.last.as_ref().map_or(0, |id| id.index)
+    }
+
     fn make(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
         let (id, machine) = (Uuid::new_v4(), network.machine()?);
         std::fs::create_dir_all(&network.scratch)?;

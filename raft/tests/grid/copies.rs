@@ -27,6 +27,34 @@ async fn purge(grid: &Grid, instance: u32, id: GroupId) {
 }
 
 #[test]
+fn a_copy_left_from_a_broken_transfer_does_not_make_another_member_get_one_copy_after_another() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        grid.move_leader(SET, 1).await;
+        grid.kill(2).await;
+        fill(&grid, SET, 1000, 200, 64 << 10).await;
+        purge(&grid, 1, SET).await;
+        purge(&grid, 3, SET).await;
+        grid.links[&(1, 2)].cut_at(SNAPSHOT, 5);
+        grid.restart(2, &[(SET, element(1, 2))]).await;
+        until("the transfer has broken", || grid.links[&(1, 2)].has_cut()).await;
+        grid.links[&(1, 2)].set(Mode::Cut);
+        grid.move_leader(SET, 3).await;
+        until("another leader has sent a copy", || grid.ledger(2, SET).installs() == 1).await;
+        grid.links[&(1, 2)].set(Mode::Open);
+        grid.move_leader(SET, 1).await;
+
+        grid.kill(3).await;
+        fill(&grid, SET, 2000, 200, 10).await;
+        purge(&grid, 1, SET).await;
+        grid.restart(3, &[(SET, element(1, 3))]).await;
+        until("it has its copy", || grid.ledger(3, SET).installs() > 0).await;
+        assert_eq!((grid.agreed(SET).await.len(), grid.ledger(3, SET).installs()), (401, 1));
+        grid.stop().await;
+    });
+}
+
+#[test]
 fn a_stale_element_gets_a_copy_once_its_log_is_gone_and_a_cut_transfer_goes_on() {
     simulate(async || {
         let mut grid = Grid::with_sets(1).await;
