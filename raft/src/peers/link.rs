@@ -30,6 +30,8 @@ const RETRY_LAST: Duration = Duration::from_millis(250);
 /// The longest pause when a peer is there and one of us refuses the other: that takes an operator to change.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = crate::CALM.saturating_mul(2);
+/// On a slow link, a ping may wait behind a longer message in the socket's buffer although nothing is lost.
+const LONG_BYTES: usize = 32 << 10;
 
 /// Calls that wait for their answers. Frames are queued, and calls ended, under its lock: so a call that was told that it was
 /// not sent is never sent later.
@@ -286,6 +288,8 @@ impl Task {
         let mut pinged: Option<Instant> = None;
         // Pending only while that ping is overdue.
         let mut detour: Option<BoxFuture<'static, bool>> = None;
+        // When a long message was last taken from the queue, or partly written.
+        let mut sent_long: Option<Instant> = None;
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -293,7 +297,8 @@ impl Task {
                     written?;
                     // A peer that keeps taking in a long message is not silent; short ones fit into the buffers of one that hangs.
                     if !out.is_empty() {
-                        (heard, detour) = (Instant::now(), None);
+                        heard = Instant::now();
+                        (sent_long, detour) = (Some(heard), None);
                     }
                 }
                 read = reader.read_buf(&mut buffer) => {
@@ -308,10 +313,15 @@ impl Task {
                 frame = frames.recv(), if !out.is_full() => {
                     let Some(frame) = frame else { return Ok(()) };
                     has_called = true;
+                    let mut bytes = frame.message.len();
                     out.put(&frame);
                     let_others_pass().await;
                     while !out.is_full() && let Ok(frame) = frames.try_recv() {
+                        bytes += frame.message.len();
                         out.put(&frame);
+                    }
+                    if bytes > LONG_BYTES {
+                        sent_long = Some(Instant::now());
                     }
                 }
                 Some(answers) = OptionFuture::from(detour.as_mut()) => {
@@ -328,7 +338,8 @@ impl Task {
                     pinged.take_if(|at| *at <= heard);
                     if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
                         shared.findings.suspect(self.to);
-                        if detour.is_none() && self.hello.class == Hello::class(Class::Bulk) {
+                        let may_be_draining = sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
+                        if detour.is_none() && !may_be_draining && self.hello.class == Hello::class(Class::Bulk) {
                             detour = Some(relay::answers_by_detour(Peers { shared }, self.to).boxed());
                         }
                     }

@@ -417,6 +417,16 @@ fn a_silent_link_is_bypassed_early_but_a_peer_that_pauses_is_waited_for() {
         };
         assert_eq!(tokio::join!(caller.call_around(2, NOTE, number(2)), resume).0, Ok(number(2)));
 
+        // On a slow link, a long message takes time to drain.
+        grid.links[&(1, 2)].set(Mode::Frozen);
+        let drain = async {
+            tokio::time::sleep(SILENCE_MAX * 2 / 3).await;
+            grid.links[&(1, 2)].set(Mode::Open);
+        };
+        grid.running(2).peers.register(OPEN, Arc::new(ForAll));
+        assert!(tokio::join!(caller.call_around(2, OPEN, vec![0; 40 << 10].into()), drain).0.is_ok());
+        tokio::time::sleep(SILENCE_MAX).await;
+
         grid.links[&(1, 2)].set(Mode::Frozen);
         let began = Instant::now();
         let lost = caller.call_around(2, NOTE, number(4)).await;
