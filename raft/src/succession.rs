@@ -1,7 +1,7 @@
 //! Leaders that are no use to anybody are replaced without waiting for an election: those whose
 //! process has ended, those that nobody can call, and those whose host loses large packets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use crate::group::Group;
 use crate::host::Groups;
 use crate::peers::Peers;
 use crate::retirement::{Readiness, Retiring, readiness};
-use crate::types::{ElementId, InstanceId};
+use crate::types::{ElementId, GroupId, InstanceId};
 
-/// How long all successions after one event may take; an election as after silence comes soon then.
+/// How long one succession may take; an election as after silence comes soon then.
 const SUCCESSION_MAX: Duration = Duration::from_secs(1);
 
 /// The pause before a voter that still has a connection from the leader is asked again.
@@ -31,23 +31,40 @@ const LONELY_MAX: u32 = 3;
 /// Replaces leaders whose process has ended, without waiting for their silence to become suspicious.
 pub(crate) async fn succeed(peers: Peers, groups: Arc<Groups>) {
     let (mut gone, mut incoming) = (peers.gone(), peers.incoming());
-    let mut connected = BTreeSet::new();
+    let (mut connected, mut ended) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
+    // They run concurrently, so that a group without a quorum delays no other.
+    let mut successions = FuturesUnordered::new();
+    // The groups of those, and whether the connections have changed since each began.
+    let mut running = BTreeMap::<GroupId, bool>::new();
+    let attempt = |group: Group, ended: Arc<BTreeSet<InstanceId>>| async move {
+        drop(tokio::time::timeout(SUCCESSION_MAX, group.succeed(&ended)).await);
+        group
+    };
+    let is_orphan = |group: &Group, ended: &BTreeSet<_>| group.leader_hint().is_some_and(|(_, at)| ended.contains(&at));
     loop {
         tokio::select! {
             changed = gone.changed() => if changed.is_err() { return },
             changed = incoming.changed() => if changed.is_err() { return },
+            Some(group) = successions.next() => {
+                let group: Group = group;
+                if running.remove(&group.id()) == Some(true) && is_orphan(&group, &ended) {
+                    running.insert(group.id(), false);
+                    successions.push(attempt(group, ended.clone()));
+                }
+                continue;
+            }
         }
         // A leader calls its followers, who need not have called it: whether somebody still listens there, only a call tells.
         let now: BTreeSet<InstanceId> = incoming.borrow_and_update().keys().copied().collect();
         connected.difference(&now).for_each(|lost| peers.dial(*lost));
         connected = now;
         // Who has a connection to us lives, whatever answers at its address.
-        let gone: BTreeSet<InstanceId> = gone.borrow_and_update().difference(&connected).copied().collect();
-        let led_by_gone = |group: &Group| group.leader_hint().is_some_and(|(_, instance)| gone.contains(&instance));
-        let orphans: Vec<Group> = groups.read().values().filter(|group| led_by_gone(group)).cloned().collect();
-        let successions = join_all(orphans.iter().map(|group| group.succeed(&gone)));
-        // One group that hangs must not keep the others from the next leader's end.
-        drop(tokio::time::timeout(SUCCESSION_MAX, successions).await);
+        ended = Arc::new(gone.borrow_and_update().difference(&connected).copied().collect());
+        for group in groups.read().values().filter(|group| is_orphan(group, &ended)) {
+            let is_running = running.contains_key(&group.id());
+            running.insert(group.id(), is_running);
+            successions.extend((!is_running).then(|| attempt(group.clone(), ended.clone())));
+        }
     }
 }
 

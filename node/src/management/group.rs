@@ -110,7 +110,10 @@ impl ManagementGroup {
 
     /// The active member as far as this one knows.
     pub fn active(&self) -> Option<InstanceNumber> {
-        self.group.leader_hint().map(|(_, instance)| instance)
+        // Without a majority, no election replaces a leader whose process has ended.
+        let has_ended =
+            |instance| self.peers.has_ended(instance) && !self.peers.incoming().borrow().contains_key(&instance);
+        self.group.leader_hint().map(|(_, instance)| instance).filter(|instance| !has_ended(*instance))
     }
 
     fn not_active(&self) -> PortError {

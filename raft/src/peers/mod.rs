@@ -399,7 +399,7 @@ impl Peers {
         self.shared.gone.subscribe()
     }
 
-    /// Whether a peer's machine refuses connections, which shows that its process has ended.
+    /// Whether a peer's machine refuses connections, as it does once its process has ended.
     pub fn has_ended(&self, instance: InstanceId) -> bool {
         self.shared.gone.borrow().contains(&instance)
     }

@@ -94,17 +94,18 @@ pub(super) async fn answers_by_detour(peers: Peers, to: InstanceId) -> bool {
 
 /// Whether another instance has a connection to `to`; `None` if it does not say. One that was not wanted there so far is begun.
 pub(super) async fn reaches(peers: &Peers, other: InstanceId, to: InstanceId) -> Option<bool> {
-    ask(peers, other, to, &[]).await
+    ask(peers, (other, Class::Bulk), to, &[]).await
 }
 
 /// Whether `from` has a connection to another instance, as that instance sees it. An older binary answers as to
 /// [`reaches`].
 pub(super) async fn is_called_by(peers: &Peers, other: InstanceId, from: InstanceId) -> Option<bool> {
-    ask(peers, other, from, INCOMING).await
+    // Failovers wait for the answer, so it must not queue behind SQL requests.
+    ask(peers, (other, Class::Consensus), from, INCOMING).await
 }
 
-async fn ask(peers: &Peers, other: InstanceId, about: InstanceId, question: &[u8]) -> Option<bool> {
-    match peers.call(other, Class::Bulk, SERVICE, enclose(about, SERVICE, question)).await {
+async fn ask(peers: &Peers, (other, class): (InstanceId, Class), about: InstanceId, question: &[u8]) -> Option<bool> {
+    match peers.call(other, class, SERVICE, enclose(about, SERVICE, question)).await {
         Ok(_) => Some(true),
         Err(CallError::Refused { .. }) => Some(false),
         Err(_) => None,
