@@ -743,14 +743,17 @@ async fn the_commit_position_survives_a_restart_and_lags_by_little() {
 
 #[tokio::test]
 async fn a_released_cache_holds_no_entry_and_the_log_goes_on() {
+    let address = |read: &[RaftEntry]| match &read[0].payload {
+        EntryPayload::Normal(batch) => batch.commands[1].as_ptr().addr(),
+        _ => unreachable!("all entries have commands"),
+    };
     let (_directory, path) = temporary();
-    let (mut log, payload) = (open(&path).group(ONE).unwrap(), Bytes::from(vec![7; 100]));
-    let first =
-        RaftEntry { log_id: log_id(1, 0), payload: EntryPayload::Normal(Batch { commands: vec![payload.clone()] }) };
-    append(&mut log, vec![first]).await;
-    assert!(!payload.is_unique());
+    let mut log = open(&path).group(ONE).unwrap();
+    append(&mut log, entries(1, 0..1)).await;
+    let cached = all(&mut log).await;
+    assert_eq!(address(&all(&mut log).await), address(&cached));
     log.release_cache();
-    assert!(payload.is_unique());
+    assert_ne!(address(&all(&mut log).await), address(&cached), "it is read from disk");
     append(&mut log, entries(1, 1..3)).await;
     assert_eq!(Vec::from_iter(all(&mut log).await.iter().map(|entry| entry.log_id.index)), [0, 1, 2]);
 }
