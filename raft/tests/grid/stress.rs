@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use quorate_raft::{Group, GroupId};
 
-use crate::support::{Grid, Mode, command, element};
+use crate::support::{Grid, Mode, command, element, until};
 
 /// A small generator, so that a run can be repeated from its seed as far as threads allow.
 struct Dice(u64);
@@ -74,9 +74,15 @@ async fn acknowledged_commands_are_applied_exactly_once_through_kills_and_cuts()
     let clients: Vec<_> =
         (1..=8).map(|lane| tokio::spawn(client(lane, directory.clone(), stop.clone(), acknowledged.clone()))).collect();
     let ids: Vec<GroupId> = (1..=SETS).map(|set| GroupId { database: 1, set }).collect();
+    // Some seeds strike faster than an election takes. Such faults would never meet a command.
+    let progress = async || {
+        let before = acknowledged.load(Ordering::Relaxed);
+        until("commands are acknowledged", || acknowledged.load(Ordering::Relaxed) > before + 100).await;
+    };
+    progress().await;
     let began = Instant::now();
     let (mut kills, mut cuts) = (0, 0);
-    while began.elapsed() < Duration::from_secs(10) {
+    while began.elapsed() < Duration::from_secs(10) || kills + cuts == 0 {
         let instance = dice.roll(3) as u32 + 1;
         let elements: Vec<_> = ids.iter().map(|id| (*id, element(id.set, instance))).collect();
         match dice.roll(6) {
@@ -124,15 +130,17 @@ async fn acknowledged_commands_are_applied_exactly_once_through_kills_and_cuts()
             }
         }
         tokio::time::sleep(Duration::from_millis(dice.roll(400))).await;
+        if dice.roll(4) == 0 {
+            progress().await;
+        }
     }
+    progress().await;
     stop.store(true, Ordering::Relaxed);
     let mut done = Vec::new();
     for client in clients {
         done.extend(client.await.unwrap());
     }
     directory.write().clear();
-    assert!(kills > 0 || cuts > 0);
-    assert!(done.len() > 100, "only {} commands were acknowledged", done.len());
     for id in ids {
         let applied = grid.agreed(id).await;
         let distinct: BTreeSet<u64> = applied.iter().copied().collect();
