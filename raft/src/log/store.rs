@@ -99,7 +99,9 @@ pub struct LogStore {
 impl LogStore {
     /// Opens or creates the log in `path`. Fails with a message that names the file if it is damaged or of another format.
     pub fn open(path: &Path, options: LogOptions) -> Result<Arc<Self>, io::Error> {
-        let mut db_options = Options::default();
+        // Otherwise the blocks of deleted files stay in the cache until it is full.
+        let db_options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
+        let mut db_options = db_options.map_err(|e| other(path, "configure the log", e))?;
         db_options.create_if_missing(true);
         db_options.set_write_buffer_size(options.write_buffer);
         db_options.set_max_write_buffer_number(3);

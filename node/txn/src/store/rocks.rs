@@ -75,6 +75,9 @@ const HISTORY_BUCKETS: usize = 16 << 10;
 /// Write buffers grow by so many bytes. Blocks are small, since most buffers stay nearly empty.
 const ARENA_BLOCK_BYTES: usize = 32 << 10;
 
+/// Removes all cached blocks of a file when it is deleted. Otherwise a small, busy store fills the cache with them.
+const UNCACHE: &str = "uncache_aggressiveness=10000";
+
 /// So many keys are worth an iterator. It may pass as many that nobody has asked for, and [`WALK_SPARSE`] more for each that was.
 const WALK_LEAST: usize = 32;
 const WALK_SPARSE: usize = 4;
@@ -358,7 +361,7 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         table.set_whole_key_filtering(true);
         table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
     }
-    let mut options = Options::default();
+    let mut options = Options::default().get_options_from_string(UNCACHE).expect("RocksDB knows this option");
     options.set_block_based_table_factory(&table);
     // They run on other threads, at times that a seed does not determine.
     options.set_disable_auto_compactions(quorate_platform::is_simulated());
@@ -707,6 +710,24 @@ mod tests {
         assert_eq!(kib(), (3072, 2048), "half of the cache stays");
         drop(second);
         assert_eq!(kib(), (1536, 2560));
+    }
+
+    #[test]
+    fn the_cache_keeps_no_block_of_a_deleted_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = flushed_often(folder.path(), Family::Rows);
+        let keys = || (0..2000u32).map(u32::to_be_bytes);
+        let cached = [(); 5].map(|()| {
+            let mut batch = Batch::default();
+            keys().for_each(|key| batch.put(Family::Staged, key, [7; 500]));
+            kv.write(batch).unwrap();
+            kv.flush().unwrap();
+            kv.compact().unwrap();
+            kv.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+            assert!(keys().all(|key| kv.db.get_cf(kv.family(Family::Staged), key).unwrap().is_some()));
+            kv.memory.cache.get_usage()
+        });
+        assert!(cached[0] > 1_000_000 && cached[4] < 3 * cached[0], "{cached:?}");
     }
 
     #[test]
