@@ -421,7 +421,7 @@ impl Group {
         if !metrics.membership_config.voter_ids().any(|voter| voter == to) {
             return refuse("it is not a voter");
         }
-        if self.knows_as_witness(to) {
+        if self.knows_as_witness(to) && !self.needs_witness_to_lead(&metrics) {
             return refuse("it is a witness");
         }
         let instance = self.inner.voters().instances.get(&to).copied();

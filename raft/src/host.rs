@@ -176,7 +176,15 @@ impl RaftHost {
     }
 
     pub(crate) fn is_fit(&self) -> bool {
-        !self.is_retiring() && !self.shared.retiring.is_unfit.load(Ordering::Relaxed)
+        !self.is_retiring() && !self.is_unfit()
+    }
+
+    pub(crate) fn is_giving_up_leaderships(&self) -> bool {
+        self.shared.retiring.is_impaired.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_unfit(&self) -> bool {
+        self.shared.retiring.is_unfit.load(Ordering::Relaxed)
     }
 
     /// Whether leaders keep being replaced for their silence. Transfers that are not needed should wait then.

@@ -34,7 +34,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 pub(crate) struct Retiring {
     pub(crate) is_retiring: AtomicBool,
     pub(crate) is_unfit: AtomicBool,
-    /// A copy of [`Peers::is_impaired`], since a service must not own the peers that own it.
+    /// It is [giving up its leaderships](crate::succession::leave_impaired_host).
     pub(crate) is_impaired: AtomicBool,
 }
 

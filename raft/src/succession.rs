@@ -1,5 +1,5 @@
 //! Leaders that are no use to anybody are replaced without waiting for an election: those whose
-//! process has ended, those that nobody can call, and those whose host loses large packets.
+//! process has ended, those that nobody can call, and those on a host with a failing network or disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -129,45 +129,49 @@ pub(crate) async fn make_way(peers: Peers, groups: Arc<Groups>) {
     }
 }
 
-/// Hands over what is led here while this instance is [impaired](Peers::is_impaired). Its heartbeats are small, so no
-/// election would replace it.
+/// Hands over what is led here while this instance is [impaired](Peers::is_impaired), its links flap or its
+/// [disk fails](crate::RaftHost::has_failing_disk). Its heartbeats still pass, so no election would replace it.
 pub(crate) async fn leave_impaired_host(peers: Peers, groups: Arc<Groups>, retiring: Arc<Retiring>) {
-    let hand_over = async |group: &Group| {
-        let mut sound = BTreeSet::new();
-        for (voter, instance) in group.voters().electorate().filter(|(voter, _)| *voter != group.element()) {
-            // If all hosts are impaired, leadership must not go round.
-            if readiness(&peers, instance).await == Some(Readiness::Ready) {
-                sound.insert(voter);
-            }
-        }
-        group.offer_lead(|voter| sound.contains(&voter)).await;
-    };
     loop {
         crate::beat(crate::CALM).await;
-        retiring.is_impaired.store(peers.is_impaired(), Ordering::Relaxed);
-        if peers.is_impaired() {
+        let has_failing_disk = groups.read().values().next().is_some_and(|any| any.inner.host.has_failing_disk());
+        let is_impaired = has_failing_disk || peers.is_impaired() || peers.is_flapping();
+        retiring.is_impaired.store(is_impaired, Ordering::Relaxed);
+        if is_impaired {
             let led: Vec<Group> = groups.read().values().filter(|group| group.term().is_some()).cloned().collect();
-            join_all(led.iter().map(hand_over)).await;
+            join_all(led.iter().map(|group| hand_over(&peers, group, has_failing_disk))).await;
         }
     }
 }
 
+/// Offers the leadership to the voters on sound hosts. If all hosts are impaired, it must not go round.
+async fn hand_over(peers: &Peers, group: &Group, has_failing_disk: bool) {
+    let if_sound = async |(voter, instance): (ElementId, InstanceId)| {
+        let is_ready = readiness(peers, instance).await == Some(Readiness::Ready);
+        // A successor that needs this disk for its quorum would be no better off, and a witness would hand back.
+        let must_do_without_us = has_failing_disk || group.knows_as_witness(voter);
+        let helps = is_ready && (!must_do_without_us || has_quorum_without_us(peers, group, (voter, instance)).await);
+        helps.then_some(voter)
+    };
+    let voters = group.voters();
+    let sound = join_all(voters.electorate().filter(|(voter, _)| *voter != group.element()).map(if_sound)).await;
+    group.offer_lead(|voter| sound.contains(&Some(voter))).await;
+}
+
 /// The voters that would be elected without this element's vote, which they cannot ask for.
 async fn successors(peers: &Peers, group: &Group) -> Vec<ElementId> {
-    let voters = group.voters();
-    let others: Vec<(ElementId, InstanceId)> =
-        voters.electorate().filter(|(voter, _)| *voter != group.element()).collect();
-    let mut successors = Vec::new();
-    for (candidate, from) in &others {
-        let mut reached = BTreeSet::from([*candidate]);
-        for (voter, at) in &others {
-            if voter != candidate && peers.reaches(*from, *at).await == Some(true) {
-                reached.insert(*voter);
-            }
-        }
-        if voters.is_quorum(&reached) {
-            successors.push(*candidate);
-        }
+    let (voters, mut successors) = (group.voters(), Vec::new());
+    for candidate in voters.electorate().filter(|(voter, _)| *voter != group.element()) {
+        successors.extend(has_quorum_without_us(peers, group, candidate).await.then_some(candidate.0));
     }
     successors
+}
+
+/// Whether a candidate reaches a quorum that does not include this element.
+async fn has_quorum_without_us(peers: &Peers, group: &Group, (candidate, from): (ElementId, InstanceId)) -> bool {
+    let (voters, mut reached) = (group.voters(), BTreeSet::from([candidate]));
+    for (voter, at) in voters.electorate().filter(|(voter, _)| ![candidate, group.element()].contains(voter)) {
+        reached.extend((peers.reaches(from, at).await == Some(true)).then_some(voter));
+    }
+    voters.is_quorum(&reached)
 }

@@ -1,18 +1,20 @@
 //! Witnesses: voters that keep the log and apply none of it.
 //!
 //! To Raft a witness is a voter like any other. It has to be electable, since it may be the only one left with a committed entry; as leader it
-//! replicates, and its owner has it hand over. Nobody hands over to it. In place of a copy it takes the position alone, and it never gives one: a member
-//! that needs what the witness has purged waits for another, so purging can cost time but no correctness.
+//! replicates, and its owner has it hand over. It is handed the leadership only as a last resort.
+//! In place of a copy it takes the position alone, and it never gives one: a member that needs what the witness has
+//! purged waits for another, so purging can cost time but no correctness.
 
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::RaftMetrics;
 
 use crate::codec;
-use crate::group::Group;
+use crate::group::{Group, was_heard};
 use crate::network::{address, service};
 use crate::peers::Class;
-use crate::types::ElementId;
+use crate::types::{ElementId, Types};
 
 /// How long a member may take to say what it holds.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -30,6 +32,14 @@ impl Group {
 
     pub(crate) fn knows_as_witness(&self, element: ElementId) -> bool {
         self.inner.witnesses.lock().contains(&element)
+    }
+
+    /// Whether this leader is giving up its leaderships and reaches no other replica. A witness may reach one, bring it
+    /// up to date and hand over to it.
+    pub(crate) fn needs_witness_to_lead(&self, metrics: &RaftMetrics<Types>) -> bool {
+        let is_other_replica = |voter: &ElementId| *voter != self.element() && !self.knows_as_witness(*voter);
+        self.inner.host.is_giving_up_leaderships()
+            && !metrics.membership_config.voter_ids().filter(is_other_replica).any(|voter| was_heard(metrics, voter))
     }
 
     /// Index of the last entry that this element's log has let go of.

@@ -6,9 +6,10 @@
 //! large one stays unanswered. A peer that answers nothing is not lossy: elections and relays already deal with it.
 //!
 //! Calls go around a lossy peer if they can. An instance with which most responding peers are lossy is *impaired*,
-//! and gives up its leaderships. A wrong finding costs only speed.
+//! and gives up its leaderships. So does one that is *flapping*: its connections to several peers have lately stalled
+//! although others reached those peers. A wrong finding costs only speed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use futures::FutureExt as _;
 use futures::future::{join_all, select_ok};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::link::Link;
 use super::{Call, CallError, Class, Peers, ServiceId};
@@ -42,6 +43,9 @@ const CONTROLS: usize = 3;
 /// The pause between two examinations while any peer is lossy.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
+/// For this long, a connection that was given up for a detour is a sign of flapping.
+const DETOUR_MEMORY: Duration = Duration::from_secs(10);
+
 /// The results of the examinations.
 #[derive(Default)]
 pub(super) struct Findings {
@@ -55,6 +59,8 @@ struct State {
     suspects: BTreeSet<InstanceId>,
     lossy: BTreeSet<InstanceId>,
     is_impaired: bool,
+    /// When the connection to a peer was last given up for a detour.
+    detours: BTreeMap<InstanceId, Instant>,
 }
 
 impl Findings {
@@ -62,6 +68,11 @@ impl Findings {
     pub(super) fn suspect(&self, peer: InstanceId) {
         self.state.lock().suspects.insert(peer);
         self.wanted.notify_one();
+    }
+
+    /// The connection to this peer has stalled, while a third instance reaches it.
+    pub(super) fn note_detour(&self, peer: InstanceId) {
+        self.state.lock().detours.insert(peer, Instant::now());
     }
 
     /// The service's answer.
@@ -100,6 +111,13 @@ impl Peers {
     /// fault could be on either side, and neither is impaired.
     pub fn is_impaired(&self) -> bool {
         self.shared.findings.state.lock().is_impaired
+    }
+
+    /// Whether the links to several peers have lately failed. With only one, the fault could be on either side.
+    pub(crate) fn is_flapping(&self) -> bool {
+        let detours = &mut self.shared.findings.state.lock().detours;
+        detours.retain(|_, at| at.elapsed() < DETOUR_MEMORY);
+        detours.len() >= 2
     }
 
     /// Whether a peer is lossy; `None` if it does not answer small probes either.

@@ -326,6 +326,9 @@ impl Task {
                 }
                 Some(answers) = OptionFuture::from(detour.as_mut()) => {
                     if answers {
+                        if let Some(shared) = self.shared.upgrade() {
+                            shared.findings.note_detour(self.to);
+                        }
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "stalled, while a third instance reaches the peer"));
                     }
                     detour = None;

@@ -417,7 +417,8 @@ impl Peers {
 
     /// Whether one peer has a connection to another, or to us; `None` if it does not say, for it cannot be reached.
     pub(crate) async fn reaches(&self, from: InstanceId, to: InstanceId) -> Option<bool> {
-        relay::reaches(self, from, to).await
+        // Leadership transfers wait for the answer, and the bulk connection may have stalled.
+        relay::reaches(self, (from, Class::Consensus), to).await
     }
 
     /// Whether `from` has a connection to a peer; `None` if it does not say.

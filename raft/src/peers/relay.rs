@@ -62,7 +62,7 @@ pub(super) async fn call(
     others.sort_unstable_by_key(|other| other.wrapping_sub(own.max(to)));
     let passed = enclose(to, service, message);
     for other in others.into_iter().take(TRIED_MAX) {
-        if message.len() > SENT_UNASKED && reaches(peers, other, to).await != Some(true) {
+        if message.len() > SENT_UNASKED && reaches(peers, (other, Class::Bulk), to).await != Some(true) {
             continue;
         }
         match peers.call(other, Class::Bulk, SERVICE, passed.clone()).await {
@@ -93,8 +93,8 @@ pub(super) async fn answers_by_detour(peers: Peers, to: InstanceId) -> bool {
 }
 
 /// Whether another instance has a connection to `to`; `None` if it does not say. One that was not wanted there so far is begun.
-pub(super) async fn reaches(peers: &Peers, other: InstanceId, to: InstanceId) -> Option<bool> {
-    ask(peers, (other, Class::Bulk), to, &[]).await
+pub(super) async fn reaches(peers: &Peers, other: (InstanceId, Class), to: InstanceId) -> Option<bool> {
+    ask(peers, other, to, &[]).await
 }
 
 /// Whether `from` has a connection to another instance, as that instance sees it. An older binary answers as to

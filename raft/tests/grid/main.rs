@@ -6,8 +6,8 @@
 
 mod copies;
 mod elections;
+mod impaired_hosts;
 mod introductions;
-mod large_loss;
 mod leases;
 mod members;
 mod peers;

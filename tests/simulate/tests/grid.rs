@@ -58,6 +58,25 @@ fn a_host_with_a_slow_or_hung_disk_is_named_and_does_not_stop_the_others() {
 }
 
 #[test]
+fn a_host_with_two_faults_at_once_does_not_stop_the_others() {
+    for (seed, faults) in [
+        // Its leaders' commits need its own disk, or only the witness is in reach.
+        (1, "hung-disk+bridge --hosts 3 -k 3"),
+        (1, "hung-disk+bridge --hosts 3 -k 2"),
+        (1097, "slow-disk+bridge"),
+        (1145, "hung-disk+large-loss"),
+        // As the active manager, it records a sound copy as down.
+        (1182, "low-disk+bridge"),
+        // Its DDL holds a table lock.
+        (1299, "large-loss+bridge"),
+    ] {
+        let options = "--workloads set --clients 1 --disaster none --fault-time 7s";
+        let (code, output) = simulate(&format!("run {seed} {options} --faults {faults}"));
+        assert_eq!(code, Some(0), "{output}");
+    }
+}
+
+#[test]
 fn the_advice_recovers_from_one_replica_set_without_copies_beside_another_without_a_majority() {
     passes(1, "--hosts 4 -k 3 --replica-sets 4 --workloads set --faults none --fault-time 0s --disaster lost-set");
 }

@@ -61,7 +61,16 @@ impl DatabaseState {
         drop(tokio::time::timeout(CATALOG_LEASE + ANNOUNCE_TIMEOUT, futures::future::join_all(told)).await);
     }
 
+    /// Responds to another gateway. DDL on an impaired host cannot finish, and must not keep tables locked meanwhile.
+    /// So for table locks, such a gateway acts as if it were cut off.
     pub(crate) async fn answer(&self, question: &[u8]) -> Option<Bytes> {
+        if question.first() == Some(&TABLE_LOCKS_TAG) && self.router.peers().is_impaired() {
+            return None;
+        }
+        self.respond(question).await
+    }
+
+    async fn respond(&self, question: &[u8]) -> Option<Bytes> {
         match question.split_first() {
             Some((&TABLE_LOCKS_TAG, request)) => self.table_locks.answer(request).await,
             _ => tokio::time::timeout(REQUEST_TIMEOUT, self.board.answer(question)).await.ok()?,
@@ -71,7 +80,7 @@ impl DatabaseState {
     /// Sends a request to any gateway, this one included. `None` if the gateway rejects it.
     async fn call(&self, gateway: u32, request: &[u8]) -> Result<Option<Bytes>, NoResponse> {
         if gateway == self.own() {
-            return Ok(self.answer(request).await);
+            return Ok(self.respond(request).await);
         }
         let message = [&self.number.to_be_bytes()[..], request].concat();
         let response = self.router.peers().call_around(gateway, SERVICE, message.into());

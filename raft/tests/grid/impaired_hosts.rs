@@ -1,9 +1,11 @@
-//! A host that loses large packets gives up its leaderships, whatever else is wrong with its network.
+//! A host with a failing network or disk gives up its leaderships, whatever else is wrong with it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join;
+use quorate_raft::peers::Class;
 use tokio::time::{sleep, timeout};
 
 use crate::simulate;
@@ -19,6 +21,17 @@ async fn grid() -> (Grid, u64) {
     let term = grid.move_leader(SET, 1).await;
     grid.agreed(SET).await;
     (grid, term)
+}
+
+fn set_both_ways(grid: &Grid, (one, other): (u32, u32), mode: Mode) {
+    [(one, other), (other, one)].iter().for_each(|link| grid.links[link].set(mode));
+}
+
+/// Opens the bulk connections between all hosts, as SQL traffic would.
+async fn connect_bulk(grid: &Grid) {
+    for (from, to) in grid.links.keys() {
+        grid.running(*from).peers.call(*to, Class::Bulk, 200, Bytes::new()).await.unwrap_err();
+    }
 }
 
 /// Gives host 1 a large entry to replicate, and requires that it soon finds itself impaired and another host leads.
@@ -83,5 +96,62 @@ fn a_witness_waits_for_the_sound_copy_to_catch_up_instead_of_handing_over_to_an_
             assert_eq!(*witness.watch_leader().borrow(), Some(element(1, sound)));
             grid.stop().await;
         }
+    });
+}
+
+#[test]
+fn a_leader_with_a_weak_disk_hands_over_only_when_its_commits_need_that_disk() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        grid.running(1).raft.set_unfit(true);
+        sleep(HANDOVER_MAX).await;
+        assert_eq!(grid.leader(SET).await, (1, term));
+        set_both_ways(&grid, (1, 3), Mode::Cut);
+        assert_eq!(timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.unwrap(), (2, term + 1));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_leader_with_a_weak_disk_stays_if_its_successor_would_need_that_disk_too() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        grid.running(1).raft.set_unfit(true);
+        grid.isolate(3, Mode::Cut);
+        sleep(2 * HANDOVER_MAX).await;
+        assert_eq!(grid.leader(SET).await, (1, term));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn an_impaired_leader_that_reaches_only_the_witness_hands_over_to_it() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        connect_bulk(&grid).await;
+        grid.group(1, SET).set_witnesses(&[element(1, 2)]);
+        set_both_ways(&grid, (1, 3), Mode::Frozen);
+        set_both_ways(&grid, (1, 2), Mode::LargeLoss);
+        // The log has nothing large, so heartbeats go on.
+        let _stalled = grid.running(1).peers.send(2, Class::Bulk, 200, Bytes::from_static(&LARGE));
+        assert_eq!(timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.unwrap(), (2, term + 1));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_leader_hands_over_when_its_links_fail_in_turn() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        connect_bulk(&grid).await;
+        for peer in [2, 3] {
+            assert_eq!(grid.leader(SET).await, (1, term));
+            grid.links[&(1, peer)].set(Mode::Frozen);
+            until("the link is given up", || grid.running(1).peers.unreachable(peer) == Some(true)).await;
+            grid.links[&(1, peer)].set(Mode::Open);
+            until("it is back", || grid.running(1).peers.unreachable(peer) == Some(false)).await;
+        }
+        timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("it has made way");
+        grid.stop().await;
     });
 }
