@@ -15,6 +15,7 @@ use futures::future::join_all;
 
 use super::decided::Stamps;
 use super::read::{check_reasonable, leader};
+use super::state::Prepared;
 use super::{Fatal, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Applied, Command};
@@ -121,9 +122,18 @@ impl ReplicaSet {
         }
     }
 
+    /// Whether the transaction's other prepares have had their time. With a short `doubt_patience`, refusals would
+    /// otherwise overtake the prepares for a slow participant again and again, and nothing would commit.
+    fn may_abort(&self, txn: TxnId) -> bool {
+        let (state, now) = (self.state.lock(), self.now());
+        let is_overdue = |prepared: &Prepared| now >= prepared.since + self.options.gateway_silence_max;
+        state.has_ended(txn.gateway()) || state.prepared.get(&txn).is_none_or(is_overdue)
+    }
+
     async fn resolve_with_all(&self, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
         let others: Vec<SetId> = participants.into_iter().filter(|set| *set != self.set).collect();
-        let answers = join_all(others.iter().map(|set| self.ask(*set, Operation::Inquire { txn, refuse: true }))).await;
+        let refuse = self.may_abort(txn);
+        let answers = join_all(others.iter().map(|set| self.ask(*set, Operation::Inquire { txn, refuse }))).await;
         let missing: Vec<SetId> =
             others.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(set, _)| *set).collect();
         let mut decision = decide(at, &answers);
@@ -140,7 +150,7 @@ impl ReplicaSet {
             let mut state = self.state.lock();
             if let Some(leader) = &mut state.leader {
                 leader.unreachable.remove(&txn);
-                if decision.is_none() {
+                if decision.is_none() && refuse {
                     leader.unreachable.insert(txn, missing);
                 }
             }
@@ -207,7 +217,7 @@ pub(super) fn decide(own: Timestamp, answers: &[Option<TxnStatus>]) -> Option<Ou
             // Its gateway has finished it: had it been committed, the outcome would have been applied here before. So the
             // prepare here is a late copy of one that was given up.
             Some(TxnStatus::Forgotten) => aborted = true,
-            // Absent cannot be the answer to a request to refuse.
+            // The prepare may still arrive.
             Some(TxnStatus::Absent) | None => all_prepared = false,
         }
     }

@@ -66,6 +66,20 @@ async fn one_not_prepared_refuses_and_all_abort() {
 }
 
 #[tokio::test]
+async fn a_short_patience_does_not_abort_a_transaction_whose_other_prepare_is_slow() {
+    for delay in [400, 600] {
+        let (sets, options) = (Arc::default(), Options { doubt_patience: Duration::from_millis(20), ..options() });
+        let pair = Pair { a: TestSet::with(1, &sets, options.clone()), b: TestSet::with(2, &sets, options) };
+        prepare_at(&pair.a, "a").await;
+        pair.wait(delay).await;
+        let late = pair.b.ask(prepare(1, 1, Timestamp::ZERO, &[], &[("b", Some("v"))])).await;
+        assert_eq!(late.is_ok(), delay < 500, "{late:?}");
+        pair.wait(50).await;
+        assert_eq!(pair.a.get("a").await, late.ok().map(|_| b("v")));
+    }
+}
+
+#[tokio::test]
 async fn one_committed_commits_all() {
     let pair = Pair::new();
     prepare_at(&pair.a, "a").await;
