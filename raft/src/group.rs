@@ -436,7 +436,7 @@ impl Group {
                 Some(Readiness::Unfit) if self.inner.host.is_fit() => {
                     return refuse_as(
                         ErrorKind::ResourceBusy,
-                        "its disk is full or not responding, or its network is impaired",
+                        "its disk is full, slow or not responding, or its network is impaired",
                     );
                 }
                 Some(Readiness::Ready | Readiness::Unfit) => {}

@@ -121,7 +121,7 @@ impl RaftHost {
         peers.run(marks::spread(peers.clone(), move || fellows(&running)));
         peers.run(succession::succeed(peers.clone(), groups.clone()));
         peers.run(succession::make_way(peers.clone(), groups.clone()));
-        peers.run(succession::leave_impaired_host(peers.clone(), groups.clone(), retiring.clone()));
+        peers.run(crate::impairment::watch(groups.clone(), retiring.clone()));
         peers.run(peers.clone().keep_examining());
         let backoff = Arc::new(ElectionBackoff::new(times.election_max));
         peers.run(backoff.clone().watch());

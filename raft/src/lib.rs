@@ -16,6 +16,7 @@ mod codec;
 mod failover;
 mod group;
 mod host;
+mod impairment;
 mod leadership;
 mod lease;
 pub mod log;

@@ -22,7 +22,7 @@ pub(crate) const SERVICE: u8 = 49;
 /// How long that answer is waited for, and how long a successor.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 const SUCCESSOR_MAX: Duration = Duration::from_secs(1);
-/// A host that loses large packets has most likely a stalled bulk connection, and its groups stand still meanwhile.
+/// An impaired host may well have a stalled bulk connection, and its groups stand still meanwhile.
 const IMPAIRED_ANSWER_MAX: Duration = Duration::from_millis(200);
 
 /// How often, and at which interval, a witness looks whether the copy that it prefers has caught up.
@@ -34,7 +34,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 pub(crate) struct Retiring {
     pub(crate) is_retiring: AtomicBool,
     pub(crate) is_unfit: AtomicBool,
-    /// It is [giving up its leaderships](crate::succession::leave_impaired_host).
+    /// It is [giving up its leaderships](crate::impairment).
     pub(crate) is_impaired: AtomicBool,
 }
 
@@ -86,7 +86,7 @@ impl Group {
         let (Some(instance), Some(state)) = (instance, self.inner.machine.export_leader_state().await) else { return };
         let message = address(self.id(), successor, &state);
         let call = self.inner.host.peers().call(instance, Class::Bulk, service::LEADER_STATE, message);
-        let limit = if self.inner.host.peers().is_impaired() { IMPAIRED_ANSWER_MAX } else { ANSWER_MAX };
+        let limit = if self.inner.host.is_giving_up_leaderships() { IMPAIRED_ANSWER_MAX } else { ANSWER_MAX };
         if !matches!(tokio::time::timeout(limit, call).await, Ok(Ok(_))) {
             tracing::info!(group = %self.id(), to = successor, "the next leader did not confirm that it has the locks");
         }

@@ -3,22 +3,16 @@
 //! openraft answers one only when all that the follower took before is on its disk; where that takes as long as the lease, a healthy leader refuses
 //! proposals. But a heartbeat asks no more than the follower has acknowledged already, to the same leader: that answer may be given again at once, as
 //! long as its vote is the same. Behind a disk that hangs it is not, so that the leader finds out.
-//!
-//! A leader commits without its own disk as long as its followers are a quorum. It hands over when they may not be.
 
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 
-use crate::host::RaftHost;
 use crate::types::{ElementId, Types};
 
 /// A write that has waited for so long hangs.
 const HANGS: Duration = Duration::from_secs(2);
-
-/// After a write has waited for so long, reads of the stores will soon wait too.
-const HANGS_FOR_GOOD: Duration = Duration::from_secs(3);
 
 /// For so long openraft's own answer is waited for.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(30);
@@ -26,17 +20,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_millis(30);
 /// Whether a disk hangs whose current write has taken so long.
 pub(crate) fn hangs(writing: Option<Duration>) -> bool {
     writing >= Some(HANGS)
-}
-
-impl RaftHost {
-    /// Whether this instance should not lead because of its disk. One that is merely slow or full counts only while a
-    /// peer is unreachable, since a transfer restarts large transactions.
-    pub(crate) fn has_failing_disk(&self) -> bool {
-        let writing = self.log().writing_for();
-        let is_weak = hangs(writing) || self.log().is_disk_slow() || self.is_unfit();
-        let misses_peer = || self.peers().addresses().keys().any(|peer| self.peers().unreachable(*peer) == Some(true));
-        writing >= Some(HANGS_FOR_GOOD) || (is_weak && misses_peer())
-    }
 }
 
 /// A leader and its term.

@@ -1,9 +1,8 @@
 //! Leaders that are no use to anybody are replaced without waiting for an election: those whose
-//! process has ended, those that nobody can call, and those on a host with a failing network or disk.
+//! process has ended, and those that nobody can call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,7 +12,6 @@ use futures::stream::FuturesUnordered;
 use crate::group::Group;
 use crate::host::Groups;
 use crate::peers::Peers;
-use crate::retirement::{Readiness, Retiring, readiness};
 use crate::types::{ElementId, GroupId, InstanceId};
 
 /// How long one succession may take; an election as after silence comes soon then.
@@ -129,35 +127,6 @@ pub(crate) async fn make_way(peers: Peers, groups: Arc<Groups>) {
     }
 }
 
-/// Hands over what is led here while this instance is [impaired](Peers::is_impaired), its links flap or its
-/// [disk fails](crate::RaftHost::has_failing_disk). Its heartbeats still pass, so no election would replace it.
-pub(crate) async fn leave_impaired_host(peers: Peers, groups: Arc<Groups>, retiring: Arc<Retiring>) {
-    loop {
-        crate::beat(crate::CALM).await;
-        let has_failing_disk = groups.read().values().next().is_some_and(|any| any.inner.host.has_failing_disk());
-        let is_impaired = has_failing_disk || peers.is_impaired() || peers.is_flapping();
-        retiring.is_impaired.store(is_impaired, Ordering::Relaxed);
-        if is_impaired {
-            let led: Vec<Group> = groups.read().values().filter(|group| group.term().is_some()).cloned().collect();
-            join_all(led.iter().map(|group| hand_over(&peers, group, has_failing_disk))).await;
-        }
-    }
-}
-
-/// Offers the leadership to the voters on sound hosts. If all hosts are impaired, it must not go round.
-async fn hand_over(peers: &Peers, group: &Group, has_failing_disk: bool) {
-    let if_sound = async |(voter, instance): (ElementId, InstanceId)| {
-        let is_ready = readiness(peers, instance).await == Some(Readiness::Ready);
-        // A successor that needs this disk for its quorum would be no better off, and a witness would hand back.
-        let must_do_without_us = has_failing_disk || group.knows_as_witness(voter);
-        let helps = is_ready && (!must_do_without_us || has_quorum_without_us(peers, group, (voter, instance)).await);
-        helps.then_some(voter)
-    };
-    let voters = group.voters();
-    let sound = join_all(voters.electorate().filter(|(voter, _)| *voter != group.element()).map(if_sound)).await;
-    group.offer_lead(|voter| sound.contains(&Some(voter))).await;
-}
-
 /// The voters that would be elected without this element's vote, which they cannot ask for.
 async fn successors(peers: &Peers, group: &Group) -> Vec<ElementId> {
     let (voters, mut successors) = (group.voters(), Vec::new());
@@ -168,7 +137,11 @@ async fn successors(peers: &Peers, group: &Group) -> Vec<ElementId> {
 }
 
 /// Whether a candidate reaches a quorum that does not include this element.
-async fn has_quorum_without_us(peers: &Peers, group: &Group, (candidate, from): (ElementId, InstanceId)) -> bool {
+pub(crate) async fn has_quorum_without_us(
+    peers: &Peers,
+    group: &Group,
+    (candidate, from): (ElementId, InstanceId),
+) -> bool {
     let (voters, mut reached) = (group.voters(), BTreeSet::from([candidate]));
     for (voter, at) in voters.electorate().filter(|(voter, _)| ![candidate, group.element()].contains(voter)) {
         reached.extend((peers.reaches(from, at).await == Some(true)).then_some(voter));

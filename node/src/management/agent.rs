@@ -166,6 +166,9 @@ pub struct Report {
     /// The instances with which it loses large packets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lossy_peers: Vec<InstanceNumber>,
+    /// Its connections to several instances have lately stalled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_flapping: bool,
     /// It keeps stalling for longer than the election timeout.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_starved: bool,
@@ -346,6 +349,7 @@ impl Agent {
             disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
             is_disk_slow: self.seat.surroundings.raft.log().is_disk_slow(),
             lossy_peers: Vec::from_iter(self.peers.lossy()),
+            is_flapping: self.peers.is_flapping(),
             is_starved: self.seat.surroundings.raft.is_starved(),
             supervisor: self.supervisor.clone(),
         };

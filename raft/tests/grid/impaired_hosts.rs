@@ -155,3 +155,44 @@ fn a_leader_hands_over_when_its_links_fail_in_turn() {
         grid.stop().await;
     });
 }
+
+#[test]
+fn a_weak_disk_does_not_count_for_a_set_whose_members_are_all_in_reach() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        let (leader, nowhere) = (grid.running(1), &grid.links[&(3, 2)]);
+        nowhere.set(Mode::Cut);
+        leader.peers.set_address(4, &nowhere.address);
+        leader.peers.call(4, Class::Bulk, 200, Bytes::new()).await.unwrap_err();
+        assert_eq!(leader.peers.unreachable(4), Some(true));
+        nowhere.set(Mode::Open);
+        leader.raft.set_unfit(true);
+        sleep(2 * HANDOVER_MAX).await;
+        assert_eq!(grid.leader(SET).await, (1, term));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_leadership_that_keeps_coming_back_is_handed_over_ever_more_rarely() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        connect_bulk(&grid).await;
+        set_both_ways(&grid, (1, 3), Mode::Cut);
+        // A leader that is unfit itself hands over to anybody, as a witness does.
+        let hand_back = async {
+            loop {
+                until("host 2 leads", || grid.group(2, SET).term().is_some()).await;
+                grid.running(2).raft.set_unfit(true);
+                drop(grid.group(2, SET).transfer_leader(element(1, 1)).await);
+                grid.running(2).raft.set_unfit(false);
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        grid.running(1).raft.set_unfit(true);
+        drop(timeout(Duration::from_secs(20), hand_back).await);
+        let transfers = grid.leader(SET).await.1 - term;
+        assert!((4..=16).contains(&transfers), "{transfers} transfers");
+        grid.stop().await;
+    });
+}

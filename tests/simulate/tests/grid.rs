@@ -68,7 +68,7 @@ fn a_host_with_two_faults_at_once_does_not_stop_the_others() {
         // As the active manager, it records a sound copy as down.
         (1182, "low-disk+bridge"),
         // Its DDL holds a table lock.
-        (1299, "large-loss+bridge"),
+        (1299, "large-loss+bridge --hosts 3 -k 3 --placement moving"),
     ] {
         let options = "--workloads set --clients 1 --disaster none --fault-time 7s";
         let (code, output) = simulate(&format!("run {seed} {options} --faults {faults}"));

@@ -61,8 +61,8 @@ impl DatabaseState {
         drop(tokio::time::timeout(CATALOG_LEASE + ANNOUNCE_TIMEOUT, futures::future::join_all(told)).await);
     }
 
-    /// Responds to another gateway. DDL on an impaired host cannot finish, and must not keep tables locked meanwhile.
-    /// So for table locks, such a gateway acts as if it were cut off.
+    /// Responds to another gateway. A host that loses large packets may never finish its transactions, and others must
+    /// not wait for them. So for table locks its gateway acts as if it were cut off, which validation makes safe.
     pub(crate) async fn answer(&self, question: &[u8]) -> Option<Bytes> {
         if question.first() == Some(&TABLE_LOCKS_TAG) && self.router.peers().is_impaired() {
             return None;

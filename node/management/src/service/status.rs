@@ -42,6 +42,12 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
             name(instance)
         ));
     }
+    for instance in live.flapping.iter().filter(|instance| !live.is_impaired(**instance)) {
+        warnings.push(format!(
+            "The connections of {} to several instances keep stalling. Check its host's network and CPU load",
+            name(instance)
+        ));
+    }
     for instance in &live.starved {
         warnings.push(format!(
             "{} keeps stalling for longer than the election timeout. Give it more CPU time, or check for swapping",

@@ -374,6 +374,13 @@ fn a_slow_disk_is_a_warning_that_names_its_instance() {
 }
 
 #[test]
+fn flapping_links_are_a_warning_that_names_their_instance() {
+    let live = LiveView { flapping: [2].into(), ..live(&a1_open()) };
+    let warnings = grid_display(&a1_open(), &live).unwrap().warnings;
+    assert!(warnings.iter().any(|text| text.starts_with("The connections of host2.instance1 to")), "{warnings:?}");
+}
+
+#[test]
 fn an_eviction_is_not_advised_to_wait_for_a_set_that_must_be_revived() {
     let mut model = Model { level: quorate_levels::NEWEST_LEVEL, ..grid(4, 3) };
     let (name, replica_sets) = ("demo".to_owned(), Some(4));

@@ -1,0 +1,112 @@
+//! An instance on a half-broken host hands over its leaderships. Its heartbeats still pass, so no election would
+//! replace it.
+//!
+//! Leadership goes only to hosts that are sound themselves, and ever more rarely if it keeps coming back. A wrong
+//! finding costs a transfer, which restarts large transactions. Safety does not depend on any of this.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::group::Group;
+use crate::host::{Groups, RaftHost};
+use crate::retirement::{Offer, Readiness, Retiring, readiness};
+use crate::succession::has_quorum_without_us;
+use crate::types::{ElementId, GroupId, InstanceId};
+use crate::{CALM, beat, slow_disk};
+
+/// After a write of the log has waited for so long, reads of the stores will soon wait too.
+const HUNG_DISK: Duration = Duration::from_secs(3);
+
+/// The pause between two transfers of one group doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Why an instance should not lead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Impairment {
+    HungDisk,
+    LargeLoss,
+    Flapping,
+    /// The disk is slow or full, which matters only where the followers cannot commit without it.
+    WeakDisk,
+}
+
+impl Impairment {
+    fn of(host: &RaftHost) -> Option<Impairment> {
+        let (peers, writing) = (host.peers(), host.log().writing_for());
+        let is_weak = slow_disk::hangs(writing) || host.log().is_disk_slow() || host.is_unfit();
+        if writing >= Some(HUNG_DISK) {
+            Some(Impairment::HungDisk)
+        } else if peers.is_impaired() {
+            Some(Impairment::LargeLoss)
+        } else if peers.is_flapping() {
+            Some(Impairment::Flapping)
+        } else {
+            let misses_peer = || peers.addresses().keys().any(|peer| peers.unreachable(*peer) == Some(true));
+            (is_weak && misses_peer()).then_some(Impairment::WeakDisk)
+        }
+    }
+
+    fn reason(self) -> &'static str {
+        match self {
+            Impairment::HungDisk => "its disk does not respond",
+            Impairment::LargeLoss => "its host loses large packets",
+            Impairment::Flapping => "its connections to several instances keep stalling",
+            Impairment::WeakDisk => "its disk is slow or nearly full, and another instance is unreachable",
+        }
+    }
+
+    fn concerns(self, group: &Group) -> bool {
+        let is_missed = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
+        // The active manager needs all instances: it records those that it misses as down.
+        self != Impairment::WeakDisk || group.id() == GroupId::MANAGEMENT || group.voters().electorate().any(is_missed)
+    }
+
+    /// Offers the leadership to the voters that would do better.
+    async fn hand_over(self, group: &Group) -> Offer {
+        let (peers, voters) = (group.inner.host.peers(), group.voters());
+        let if_better = async |(voter, instance): (ElementId, InstanceId)| {
+            let is_ready = readiness(peers, instance).await == Some(Readiness::Ready);
+            // A successor that needs this disk for its quorum would be no better off, and a witness would hand back.
+            let needs_others =
+                matches!(self, Impairment::HungDisk | Impairment::WeakDisk) || group.knows_as_witness(voter);
+            let is_better = is_ready && (!needs_others || has_quorum_without_us(peers, group, (voter, instance)).await);
+            is_better.then_some(voter)
+        };
+        let better = join_all(voters.electorate().filter(|(voter, _)| *voter != group.element()).map(if_better)).await;
+        group.offer_lead(|voter| better.contains(&Some(voter))).await
+    }
+}
+
+/// Watches this instance, and hands over what it leads while it is impaired. Never returns.
+pub(crate) async fn watch(groups: Arc<Groups>, retiring: Arc<Retiring>) {
+    // When each group was last handed over, and the pause before the next transfer.
+    let mut transfers = HashMap::<GroupId, (Instant, Duration)>::new();
+    let mut reported = None;
+    loop {
+        beat(CALM).await;
+        let impairment = groups.read().values().next().and_then(|any| Impairment::of(&any.inner.host));
+        retiring.is_impaired.store(impairment.is_some(), Ordering::Relaxed);
+        transfers.retain(|_, (at, pause)| at.elapsed() < *pause + PAUSE_MAX);
+        reported.take_if(|_| impairment.is_none());
+        let Some(impairment) = impairment else { continue };
+        let is_due = |group: &&Group| {
+            group.term().is_some()
+                && impairment.concerns(group)
+                && transfers.get(&group.id()).is_none_or(|(at, pause)| at.elapsed() >= *pause)
+        };
+        let due: Vec<Group> = groups.read().values().filter(is_due).cloned().collect();
+        let offers = join_all(due.iter().map(|group| impairment.hand_over(group))).await;
+        for (group, _) in due.iter().zip(offers).filter(|(_, offer)| *offer == Offer::Taken) {
+            let pause = transfers.get(&group.id()).map_or(CALM, |(_, pause)| (*pause * 2).min(PAUSE_MAX));
+            transfers.insert(group.id(), (Instant::now(), pause));
+            if reported.replace(impairment) != Some(impairment) {
+                tracing::warn!("this instance gives up its leaderships because {}", impairment.reason());
+            }
+        }
+    }
+}
