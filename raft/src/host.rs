@@ -33,6 +33,9 @@ use crate::types::{GroupId, InstanceId, Types};
 /// So many changes of leaders may wait for somebody who watches them.
 const FAILOVERS_WAITING: usize = 1024;
 
+/// Shorter round trips are not slow, however short the heartbeat interval is. A busy machine can cause them.
+const SLOW_LEAST: Duration = Duration::from_millis(150);
+
 /// Times of the protocol.
 #[derive(Clone, Debug)]
 pub struct RaftTimes {
@@ -195,6 +198,17 @@ impl RaftHost {
     /// Whether this instance has lately stalled several times for longer than the election timeout.
     pub fn is_starved(&self) -> bool {
         self.shared.backoff.is_starved()
+    }
+
+    /// Whether the connections to most instances are slow, or those to several keep stalling.
+    pub fn has_poor_links(&self) -> bool {
+        self.is_slow() || self.peers().is_flapping()
+    }
+
+    /// Whether round trips to most instances keep taking longer than the heartbeat interval, for lack of CPU time or
+    /// because of the network.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.peers().is_slower_than(Duration::from_millis(self.shared.config.heartbeat_interval).max(SLOW_LEAST))
     }
 
     pub(crate) fn backoff(&self) -> &Arc<ElectionBackoff> {

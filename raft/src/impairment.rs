@@ -31,6 +31,7 @@ enum Impairment {
     HungDisk,
     LargeLoss,
     Flapping,
+    Slow,
     /// The disk is slow or full, which matters only where the followers cannot commit without it.
     WeakDisk,
 }
@@ -45,6 +46,8 @@ impl Impairment {
             Some(Impairment::LargeLoss)
         } else if peers.is_flapping() {
             Some(Impairment::Flapping)
+        } else if host.is_slow() {
+            Some(Impairment::Slow)
         } else {
             let misses_peer = || peers.addresses().keys().any(|peer| peers.unreachable(*peer) == Some(true));
             (is_weak && misses_peer()).then_some(Impairment::WeakDisk)
@@ -56,6 +59,7 @@ impl Impairment {
             Impairment::HungDisk => "its disk does not respond",
             Impairment::LargeLoss => "its host loses large packets",
             Impairment::Flapping => "its connections to several instances keep stalling",
+            Impairment::Slow => "round trips to most instances take longer than the heartbeat interval",
             Impairment::WeakDisk => "its disk is slow or nearly full, and another instance is unreachable",
         }
     }
@@ -68,6 +72,10 @@ impl Impairment {
 
     /// Offers the leadership to the voters that would do better.
     async fn hand_over(self, group: &Group) -> Offer {
+        if self == Impairment::Slow && group.inner.host.is_fit() {
+            // Round trips are costly here, and the transfer itself asks whether the successor is ready.
+            return group.offer_lead(|voter| !group.knows_as_witness(voter)).await;
+        }
         let (peers, voters) = (group.inner.host.peers(), group.voters());
         let if_better = async |(voter, instance): (ElementId, InstanceId)| {
             let is_ready = readiness(peers, instance).await == Some(Readiness::Ready);

@@ -166,9 +166,9 @@ pub struct Report {
     /// The instances with which it loses large packets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lossy_peers: Vec<InstanceNumber>,
-    /// Its connections to several instances have lately stalled.
+    /// Its connections to several instances are slow, or keep stalling.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_flapping: bool,
+    pub has_poor_links: bool,
     /// It keeps stalling for longer than the election timeout.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_starved: bool,
@@ -349,7 +349,7 @@ impl Agent {
             disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
             is_disk_slow: self.seat.surroundings.raft.log().is_disk_slow(),
             lossy_peers: Vec::from_iter(self.peers.lossy()),
-            is_flapping: self.peers.is_flapping(),
+            has_poor_links: self.seat.surroundings.raft.has_poor_links(),
             is_starved: self.seat.surroundings.raft.is_starved(),
             supervisor: self.supervisor.clone(),
         };

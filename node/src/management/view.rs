@@ -58,7 +58,7 @@ pub fn view(
             .flat_map(|(own, heard)| heard.report.lossy_peers.iter().map(move |peer| (*own.min(peer), *own.max(peer))))
             .collect(),
         slow_disks: recent().filter(|(_, heard)| heard.report.is_disk_slow).map(|(instance, _)| *instance).collect(),
-        flapping: recent().filter(|(_, heard)| heard.report.is_flapping).map(|(instance, _)| *instance).collect(),
+        poor_links: recent().filter(|(_, heard)| heard.report.has_poor_links).map(|(instance, _)| *instance).collect(),
         starved: recent().filter(|(_, heard)| heard.report.is_starved).map(|(instance, _)| *instance).collect(),
         now_ms: now_ms(),
         active: None,

@@ -114,7 +114,7 @@ impl Peers {
     }
 
     /// Whether the links to several peers have lately failed. With only one, the fault could be on either side.
-    pub fn is_flapping(&self) -> bool {
+    pub(crate) fn is_flapping(&self) -> bool {
         let detours = &mut self.shared.findings.state.lock().detours;
         detours.retain(|_, at| at.elapsed() < DETOUR_MEMORY);
         detours.len() >= 2

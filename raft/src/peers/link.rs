@@ -282,6 +282,9 @@ impl Task {
         let mut out = Outbox::default();
         let mut ping = std::pin::pin!(beat(PING_INTERVAL));
         let mut heard = Instant::now();
+        // A ping's number is the time since then in microseconds, which its pong repeats.
+        let opened = heard;
+        let is_timed = self.hello.class == Hello::class(Class::Consensus);
         // Since the last look.
         let mut has_called = false;
         // When the oldest unanswered ping was sent.
@@ -307,6 +310,10 @@ impl Task {
                     }
                     (heard, detour) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
+                        if is_timed && frame.kind == Kind::Pong && let Some(shared) = self.shared.upgrade() {
+                            let sent = Duration::from_micros(frame.call);
+                            shared.latencies.note(self.to, opened.elapsed().saturating_sub(sent));
+                        }
                         self.answer(frame);
                     }
                 }
@@ -347,9 +354,13 @@ impl Task {
                         }
                     }
                     // Hearing is not enough: the other side listens for silence as well.
-                    if !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2 {
+                    let is_quiet = !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2;
+                    if is_quiet {
                         pinged.get_or_insert_with(Instant::now);
-                        out.put(&Frame { kind: Kind::Ping, service: 0, call: 0, message: Bytes::new() });
+                    }
+                    if is_quiet || is_timed {
+                        let call = opened.elapsed().as_micros() as u64;
+                        out.put(&Frame { kind: Kind::Ping, service: 0, call, message: Bytes::new() });
                     }
                 }
             }

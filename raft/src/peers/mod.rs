@@ -17,6 +17,7 @@ mod complaints;
 mod examination;
 mod frame;
 mod introduction;
+mod latency;
 mod link;
 pub(crate) mod marks;
 mod relay;
@@ -148,6 +149,7 @@ pub(crate) struct Shared {
     acquaintances: Acquaintances,
     complaints: Complaints,
     findings: Findings,
+    latencies: latency::Latencies,
     /// Places for those who belong to no grid.
     strangers: Semaphore,
     pub(crate) stop: CancellationToken,
@@ -211,6 +213,7 @@ impl Peers {
                 acquaintances: Acquaintances::new(identity.incarnation, starts),
                 complaints: Complaints::default(),
                 findings: Findings::default(),
+                latencies: latency::Latencies::default(),
                 strangers: Semaphore::new(strangers::AT_ONCE_MAX),
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
@@ -424,6 +427,11 @@ impl Peers {
     /// Whether `from` has a connection to a peer; `None` if it does not say.
     pub(crate) async fn is_called_by(&self, peer: InstanceId, from: InstanceId) -> Option<bool> {
         relay::is_called_by(self, peer, from).await
+    }
+
+    /// Whether the round trips to most peers keep taking `limit` or longer.
+    pub(crate) fn is_slower_than(&self, limit: Duration) -> bool {
+        self.shared.latencies.most_exceed(limit)
     }
 
     /// Whether the last attempt to reach a peer found nobody; `None` if nothing was tried yet.

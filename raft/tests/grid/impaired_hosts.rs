@@ -196,3 +196,20 @@ fn a_leadership_that_keeps_coming_back_is_handed_over_ever_more_rarely() {
         grid.stop().await;
     });
 }
+
+#[test]
+fn a_slow_leader_hands_over_unless_all_hosts_are_slow() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        for (from, to) in grid.links.keys() {
+            grid.running(*from).peers.call(*to, Class::Consensus, 200, Bytes::new()).await.unwrap_err();
+        }
+        grid.links.values().for_each(|link| link.set(Mode::Slow));
+        sleep(2 * HANDOVER_MAX).await;
+        assert_eq!(grid.leader(SET).await, (1, term));
+        set_both_ways(&grid, (2, 3), Mode::Open);
+        timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("it has made way");
+        assert_eq!([1, 2, 3].map(|host| grid.running(host).raft.has_poor_links()), [true, false, false]);
+        grid.stop().await;
+    });
+}

@@ -36,8 +36,8 @@ pub struct LiveView {
     pub lossy_links: BTreeSet<(InstanceNumber, InstanceNumber)>,
     /// Instances that keep stalling for longer than the election timeout.
     pub starved: BTreeSet<InstanceNumber>,
-    /// The instances whose connections to several others have lately stalled.
-    pub flapping: BTreeSet<InstanceNumber>,
+    /// The instances whose connections to several others are slow, or keep stalling.
+    pub poor_links: BTreeSet<InstanceNumber>,
     /// Copies that lack entries which their witness has not kept.
     pub outrun: BTreeSet<ElementNumber>,
     /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.

@@ -42,9 +42,9 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
             name(instance)
         ));
     }
-    for instance in live.flapping.iter().filter(|instance| !live.is_impaired(**instance)) {
+    for instance in live.poor_links.iter().filter(|instance| !live.is_impaired(**instance)) {
         warnings.push(format!(
-            "The connections of {} to several instances keep stalling. Check its host's network and CPU load",
+            "The connections of {} to several instances are slow or keep stalling. Check its network and CPU load",
             name(instance)
         ));
     }

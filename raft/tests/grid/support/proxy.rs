@@ -19,6 +19,8 @@ pub enum Mode {
     Frozen,
     /// As with a wrong MTU: a connection stalls for good at its first request that is larger than a packet.
     LargeLoss,
+    /// Everything takes at least 100 ms.
+    Slow,
 }
 
 const PACKET_BYTES: usize = 1400;
@@ -140,6 +142,9 @@ async fn forward(mut from: ReadHalf<Socket>, mut to: WriteHalf<Socket>, shared: 
         match mode.wait_for(|mode| *mode != Mode::Frozen).await {
             Ok(now) if *now != Mode::Cut => {}
             _ => return,
+        }
+        if *mode.borrow() == Mode::Slow {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
         if counts && length > PACKET_BYTES && *mode.borrow() == Mode::LargeLoss {
             return std::future::pending().await;

@@ -374,8 +374,8 @@ fn a_slow_disk_is_a_warning_that_names_its_instance() {
 }
 
 #[test]
-fn flapping_links_are_a_warning_that_names_their_instance() {
-    let live = LiveView { flapping: [2].into(), ..live(&a1_open()) };
+fn poor_links_are_a_warning_that_names_their_instance() {
+    let live = LiveView { poor_links: [2].into(), ..live(&a1_open()) };
     let warnings = grid_display(&a1_open(), &live).unwrap().warnings;
     assert!(warnings.iter().any(|text| text.starts_with("The connections of host2.instance1 to")), "{warnings:?}");
 }
