@@ -37,7 +37,7 @@ use crate::proof::Voters;
 use crate::pulse;
 use crate::quiescence::Quiescence;
 use crate::quorum_loss::QuorumLoss;
-use crate::retirement::{Readiness, readiness};
+use crate::retirement::{Precheck, Readiness, readiness};
 use crate::slow_disk::Acknowledged;
 use crate::snapshot::{Copies, Incoming, Outgoing};
 use crate::types::{Batch, ElementId, GroupId, InstanceId, LeaderId, Member, StoredMembership, Types};
@@ -393,12 +393,21 @@ impl Group {
 
     /// The same, with a last word of the caller when nothing else stands in the way. Its no is a refusal of the kind [`ErrorKind::Interrupted`].
     pub async fn transfer_leader_if(&self, to: ElementId, agrees: BoxFuture<'_, bool>) -> Result<(), std::io::Error> {
+        self.transfer(to, Precheck::Ask, agrees).await
+    }
+
+    pub(crate) async fn transfer(
+        &self,
+        to: ElementId,
+        precheck: Precheck,
+        agrees: BoxFuture<'_, bool>,
+    ) -> Result<(), std::io::Error> {
         if to == self.inner.element {
             return Ok(());
         }
-        self.check_successor(to).await?;
+        self.check_successor(to, precheck).await?;
         if self.let_leases_end().await {
-            self.check_successor(to).await?;
+            self.check_successor(to, precheck).await?;
         }
         if !agrees.await {
             return Err(ErrorKind::Interrupted.into());
@@ -410,7 +419,7 @@ impl Group {
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }
 
-    async fn check_successor(&self, to: ElementId) -> Result<(), std::io::Error> {
+    async fn check_successor(&self, to: ElementId, precheck: Precheck) -> Result<(), std::io::Error> {
         self.inner.wake_members().await;
         let Inner { id, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
@@ -430,7 +439,7 @@ impl Group {
             return refuse("it does not answer");
         }
         let refuse_as = |kind, why| refuse(why).map_err(|error| std::io::Error::new(kind, error));
-        if let Some(instance) = instance.filter(|_| !self.is_witness()) {
+        if let Some(instance) = instance.filter(|_| !self.is_witness() && precheck == Precheck::Ask) {
             match readiness(self.inner.host.peers(), instance).await {
                 Some(Readiness::Retiring) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
                 Some(Readiness::Unfit) if self.inner.host.is_fit() => {
@@ -439,7 +448,13 @@ impl Group {
                         "its disk is full, slow or not responding, or its network is impaired",
                     );
                 }
-                Some(Readiness::Ready | Readiness::Unfit) => {}
+                Some(Readiness::Slow) if self.inner.host.is_fit() && !self.inner.host.is_giving_up_leaderships() => {
+                    return refuse_as(
+                        ErrorKind::ResourceBusy,
+                        "its round trips take longer than the heartbeat interval",
+                    );
+                }
+                Some(Readiness::Ready | Readiness::Unfit | Readiness::Slow) => {}
                 None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),
             }
         }

@@ -4,7 +4,7 @@
 //! Leadership goes only to hosts that are sound themselves, and ever more rarely if it keeps coming back. A wrong
 //! finding costs a transfer, which restarts large transactions. Safety does not depend on any of this.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::host::{Groups, RaftHost};
-use crate::retirement::{Offer, Readiness, Retiring, readiness};
+use crate::retirement::{Offer, Precheck, Readiness, Retiring, readiness};
 use crate::succession::has_quorum_without_us;
 use crate::types::{ElementId, GroupId, InstanceId};
 use crate::{CALM, beat, slow_disk};
@@ -26,7 +26,7 @@ const HUNG_DISK: Duration = Duration::from_secs(3);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Why an instance should not lead.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Impairment {
     HungDisk,
     LargeLoss,
@@ -70,34 +70,47 @@ impl Impairment {
         self != Impairment::WeakDisk || group.id() == GroupId::MANAGEMENT || group.voters().electorate().any(is_missed)
     }
 
-    /// Offers the leadership to the voters that would do better.
-    async fn hand_over(self, group: &Group) -> Offer {
-        if self == Impairment::Slow && group.inner.host.is_fit() {
-            // Round trips are costly here, and the transfer itself asks whether the successor is ready.
-            return group.offer_lead(|voter| !group.knows_as_witness(voter)).await;
-        }
+    /// The instances of the groups' voters that would do better. Each is asked once, and no idle group is woken.
+    async fn better_instances(self, groups: &[Group]) -> BTreeSet<InstanceId> {
+        let Some(peers) = groups.first().map(|any| any.inner.host.peers()) else { return BTreeSet::new() };
+        let mut instances = BTreeSet::new();
+        groups.iter().for_each(|group| instances.extend(group.voters().electorate().map(|(_, instance)| instance)));
+        instances.remove(&peers.identity().instance);
+        let if_better = async |instance| match readiness(peers, instance).await? {
+            Readiness::Ready => Some(instance),
+            Readiness::Slow => (self != Impairment::Slow).then_some(instance),
+            Readiness::Retiring | Readiness::Unfit => None,
+        };
+        join_all(instances.into_iter().map(if_better)).await.into_iter().flatten().collect()
+    }
+
+    /// Offers the leadership to the voters on the `better` instances.
+    async fn hand_over(self, group: &Group, better: &BTreeSet<InstanceId>) -> Offer {
         let (peers, voters) = (group.inner.host.peers(), group.voters());
-        let if_better = async |(voter, instance): (ElementId, InstanceId)| {
-            let is_ready = readiness(peers, instance).await == Some(Readiness::Ready);
+        // A slow leader still serves, which a witness does not.
+        let is_candidate = |(voter, instance): &(ElementId, InstanceId)| {
+            better.contains(instance) && (self != Impairment::Slow || !group.knows_as_witness(*voter))
+        };
+        let if_helpful = async |(voter, instance): (ElementId, InstanceId)| {
             // A successor that needs this disk for its quorum would be no better off, and a witness would hand back.
             let needs_others =
                 matches!(self, Impairment::HungDisk | Impairment::WeakDisk) || group.knows_as_witness(voter);
-            let is_better = is_ready && (!needs_others || has_quorum_without_us(peers, group, (voter, instance)).await);
-            is_better.then_some(voter)
+            (!needs_others || has_quorum_without_us(peers, group, (voter, instance)).await).then_some(voter)
         };
-        let better = join_all(voters.electorate().filter(|(voter, _)| *voter != group.element()).map(if_better)).await;
-        group.offer_lead(|voter| better.contains(&Some(voter))).await
+        let helpful = join_all(voters.electorate().filter(is_candidate).map(if_helpful)).await;
+        group.offer_lead_with(|voter| helpful.contains(&Some(voter)), Precheck::Done).await
     }
 }
 
 /// Watches this instance, and hands over what it leads while it is impaired. Never returns.
 pub(crate) async fn watch(groups: Arc<Groups>, retiring: Arc<Retiring>) {
-    // When each group was last handed over, and the pause before the next transfer.
-    let mut transfers = HashMap::<GroupId, (Instant, Duration)>::new();
+    // When each group was last handed over for a reason, and the pause before the next such transfer.
+    let mut transfers = HashMap::<(GroupId, Impairment), (Instant, Duration)>::new();
     let mut reported = None;
     loop {
         beat(CALM).await;
         let impairment = groups.read().values().next().and_then(|any| Impairment::of(&any.inner.host));
+        retiring.is_only_slow.store(impairment == Some(Impairment::Slow), Ordering::Relaxed);
         retiring.is_impaired.store(impairment.is_some(), Ordering::Relaxed);
         transfers.retain(|_, (at, pause)| at.elapsed() < *pause + PAUSE_MAX);
         reported.take_if(|_| impairment.is_none());
@@ -105,13 +118,15 @@ pub(crate) async fn watch(groups: Arc<Groups>, retiring: Arc<Retiring>) {
         let is_due = |group: &&Group| {
             group.term().is_some()
                 && impairment.concerns(group)
-                && transfers.get(&group.id()).is_none_or(|(at, pause)| at.elapsed() >= *pause)
+                && transfers.get(&(group.id(), impairment)).is_none_or(|(at, pause)| at.elapsed() >= *pause)
         };
         let due: Vec<Group> = groups.read().values().filter(is_due).cloned().collect();
-        let offers = join_all(due.iter().map(|group| impairment.hand_over(group))).await;
+        let better = impairment.better_instances(&due).await;
+        let offers = join_all(due.iter().map(|group| impairment.hand_over(group, &better))).await;
         for (group, _) in due.iter().zip(offers).filter(|(_, offer)| *offer == Offer::Taken) {
-            let pause = transfers.get(&group.id()).map_or(CALM, |(_, pause)| (*pause * 2).min(PAUSE_MAX));
-            transfers.insert(group.id(), (Instant::now(), pause));
+            let key = (group.id(), impairment);
+            let pause = transfers.get(&key).map_or(CALM, |(_, pause)| (*pause * 2).min(PAUSE_MAX));
+            transfers.insert(key, (Instant::now(), pause));
             if reported.replace(impairment) != Some(impairment) {
                 tracing::warn!("this instance gives up its leaderships because {}", impairment.reason());
             }

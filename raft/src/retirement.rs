@@ -36,6 +36,8 @@ pub(crate) struct Retiring {
     pub(crate) is_unfit: AtomicBool,
     /// It is [giving up its leaderships](crate::impairment).
     pub(crate) is_impaired: AtomicBool,
+    /// The reason is only that it is slow for most peers.
+    pub(crate) is_only_slow: AtomicBool,
 }
 
 /// The answer. Older programs take all but 1 for the first.
@@ -44,6 +46,8 @@ pub(crate) enum Readiness {
     Ready = 0,
     Retiring = 1,
     Unfit = 2,
+    /// No worse than a leader that is slow too, as all are in a grid that spans continents.
+    Slow = 3,
 }
 
 impl Service for Retiring {
@@ -52,6 +56,7 @@ impl Service for Retiring {
             match [&self.is_retiring, &self.is_unfit, &self.is_impaired].map(|flag| flag.load(Ordering::Relaxed)) {
                 [true, ..] => Readiness::Retiring,
                 [false, false, false] => Readiness::Ready,
+                [false, false, true] if self.is_only_slow.load(Ordering::Relaxed) => Readiness::Slow,
                 [false, ..] => Readiness::Unfit,
             };
         Box::pin(std::future::ready(Ok(vec![readiness as u8].into())))
@@ -64,10 +69,18 @@ pub(crate) async fn readiness(peers: &Peers, instance: InstanceId) -> Option<Rea
     match answer.ok()? {
         Ok(said) if said[..] == [Readiness::Retiring as u8] => Some(Readiness::Retiring),
         Ok(said) if said[..] == [Readiness::Unfit as u8] => Some(Readiness::Unfit),
+        Ok(said) if said[..] == [Readiness::Slow as u8] => Some(Readiness::Slow),
         // Older programs do not know the question, and never retire.
         Ok(_) | Err(CallError::Refused { .. }) => Some(Readiness::Ready),
         Err(CallError::NotSent { .. } | CallError::Lost { .. }) => None,
     }
+}
+
+/// Whether a transfer still has to ask for the successor's [`Readiness`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precheck {
+    Ask,
+    Done,
 }
 
 /// What came of offering leadership.
@@ -125,6 +138,10 @@ impl Group {
 
     /// The same among the voters that are `fit`.
     pub(crate) async fn offer_lead(&self, fit: impl Fn(ElementId) -> bool) -> Offer {
+        self.offer_lead_with(fit, Precheck::Ask).await
+    }
+
+    pub(crate) async fn offer_lead_with(&self, fit: impl Fn(ElementId) -> bool, precheck: Precheck) -> Offer {
         let own = self.element();
         let mut others: Vec<_> =
             self.voters().electorate().map(|(voter, _)| voter).filter(|voter| *voter != own && fit(*voter)).collect();
@@ -133,7 +150,7 @@ impl Group {
         others.rotate_left(first);
         let (mut leader, mut behind) = (self.watch_leader(), false);
         for successor in others {
-            match self.transfer_leader(successor).await {
+            match self.transfer(successor, precheck, Box::pin(std::future::ready(true))).await {
                 Ok(()) => {
                     tracing::info!(group = %self.id(), to = successor, "handing over leadership");
                     let succeeded = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));

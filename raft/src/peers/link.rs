@@ -293,6 +293,7 @@ impl Task {
         let mut detour: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut sent_long: Option<Instant> = None;
+        let may_be_draining = |sent_long: Option<Instant>| sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -310,9 +311,11 @@ impl Task {
                     }
                     (heard, detour) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
-                        if is_timed && frame.kind == Kind::Pong && let Some(shared) = self.shared.upgrade() {
-                            let sent = Duration::from_micros(frame.call);
-                            shared.latencies.note(self.to, opened.elapsed().saturating_sub(sent));
+                        if is_timed && frame.kind == Kind::Pong && !may_be_draining(sent_long)
+                            && let Some(shared) = self.shared.upgrade()
+                        {
+                            let sent = Duration::from_micros(frame.call).min(heard - opened);
+                            shared.latencies.note(self.to, opened + sent);
                         }
                         self.answer(frame);
                     }
@@ -348,8 +351,7 @@ impl Task {
                     pinged.take_if(|at| *at <= heard);
                     if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
                         shared.findings.suspect(self.to);
-                        let may_be_draining = sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
-                        if detour.is_none() && !may_be_draining && self.hello.class == Hello::class(Class::Bulk) {
+                        if detour.is_none() && !may_be_draining(sent_long) && !is_timed {
                             detour = Some(relay::answers_by_detour(Peers { shared }, self.to).boxed());
                         }
                     }

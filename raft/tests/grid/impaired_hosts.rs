@@ -207,9 +207,26 @@ fn a_slow_leader_hands_over_unless_all_hosts_are_slow() {
         grid.links.values().for_each(|link| link.set(Mode::Slow));
         sleep(2 * HANDOVER_MAX).await;
         assert_eq!(grid.leader(SET).await, (1, term));
-        set_both_ways(&grid, (2, 3), Mode::Open);
-        timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("it has made way");
-        assert_eq!([1, 2, 3].map(|host| grid.running(host).raft.has_poor_links()), [true, false, false]);
+        // Planned transfers still work.
+        grid.group(1, SET).transfer_leader(element(1, 2)).await.unwrap();
+        assert_eq!(grid.leader_but(SET, Some(1)).await.0, 2);
+        set_both_ways(&grid, (1, 3), Mode::Open);
+        let (successor, _) = grid.leader_but(SET, Some(2)).await;
+        assert!(grid.running(2).raft.has_poor_links() && !grid.running(successor).raft.has_poor_links());
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn pings_behind_long_appends_do_not_make_a_leader_slow() {
+    simulate(async || {
+        let (grid, term) = grid().await;
+        [2, 3].into_iter().for_each(|peer| grid.links[&(1, peer)].set(Mode::Slow));
+        for number in 0..20 {
+            grid.group(1, SET).propose(term, command(number, &vec![0; 40 << 10])).await.unwrap();
+        }
+        assert_eq!(grid.leader(SET).await, (1, term));
+        timeout(2 * HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("without them, it makes way");
         grid.stop().await;
     });
 }
