@@ -106,14 +106,17 @@ impl Impairment {
 pub(crate) async fn watch(groups: Arc<Groups>, retiring: Arc<Retiring>) {
     // When each group was last handed over for a reason, and the pause before the next such transfer.
     let mut transfers = HashMap::<(GroupId, Impairment), (Instant, Duration)>::new();
-    let mut reported = None;
+    let (mut last, mut is_reported) = (None, false);
     loop {
         beat(CALM).await;
         let impairment = groups.read().values().next().and_then(|any| Impairment::of(&any.inner.host));
         retiring.is_only_slow.store(impairment == Some(Impairment::Slow), Ordering::Relaxed);
         retiring.is_impaired.store(impairment.is_some(), Ordering::Relaxed);
         transfers.retain(|_, (at, pause)| at.elapsed() < *pause + PAUSE_MAX);
-        reported.take_if(|_| impairment.is_none());
+        if std::mem::replace(&mut last, impairment) != impairment {
+            tracing::debug!(reason = impairment.map(Impairment::reason), "the impairment of this host has changed");
+            is_reported = false;
+        }
         let Some(impairment) = impairment else { continue };
         let is_due = |group: &&Group| {
             group.term().is_some()
@@ -127,7 +130,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, retiring: Arc<Retiring>) {
             let key = (group.id(), impairment);
             let pause = transfers.get(&key).map_or(CALM, |(_, pause)| (*pause * 2).min(PAUSE_MAX));
             transfers.insert(key, (Instant::now(), pause));
-            if reported.replace(impairment) != Some(impairment) {
+            if !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!("this instance gives up its leaderships because {}", impairment.reason());
             }
         }

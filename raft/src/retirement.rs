@@ -157,7 +157,10 @@ impl Group {
                     drop(tokio::time::timeout(SUCCESSOR_MAX, succeeded).await);
                     return Offer::Taken;
                 }
-                Err(error) => behind |= error.kind() == io::ErrorKind::WouldBlock,
+                Err(error) => {
+                    tracing::debug!(group = %self.id(), %error, "cannot hand over leadership yet");
+                    behind |= error.kind() == io::ErrorKind::WouldBlock;
+                }
             }
         }
         if behind { Offer::Early } else { Offer::Declined }

@@ -293,7 +293,8 @@ impl Task {
         let mut detour: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut sent_long: Option<Instant> = None;
-        let may_be_draining = |sent_long: Option<Instant>| sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
+        // A pong has shown that everything sent before this has arrived.
+        let mut drained = opened;
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -311,11 +312,12 @@ impl Task {
                     }
                     (heard, detour) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
-                        if is_timed && frame.kind == Kind::Pong && !may_be_draining(sent_long)
-                            && let Some(shared) = self.shared.upgrade()
-                        {
-                            let sent = Duration::from_micros(frame.call).min(heard - opened);
-                            shared.latencies.note(self.to, opened + sent);
+                        if is_timed && frame.kind == Kind::Pong {
+                            let sent = opened + Duration::from_micros(frame.call).min(heard - opened);
+                            let had_clear_way = sent_long < Some(std::mem::replace(&mut drained, sent));
+                            if let Some(shared) = self.shared.upgrade().filter(|_| had_clear_way) {
+                                shared.latencies.note(self.to, sent);
+                            }
                         }
                         self.answer(frame);
                     }
@@ -351,7 +353,8 @@ impl Task {
                     pinged.take_if(|at| *at <= heard);
                     if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
                         shared.findings.suspect(self.to);
-                        if detour.is_none() && !may_be_draining(sent_long) && !is_timed {
+                        let may_be_draining = sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
+                        if detour.is_none() && !may_be_draining && self.hello.class == Hello::class(Class::Bulk) {
                             detour = Some(relay::answers_by_detour(Peers { shared }, self.to).boxed());
                         }
                     }
