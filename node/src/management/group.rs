@@ -216,7 +216,8 @@ impl ManagementGroup {
             })
         }));
         let attempts = report.attempts.clone();
-        self.heard.lock().insert(instance, Heard { at: Instant::now(), report });
+        let previous = self.heard.lock().insert(instance, Heard { at: Instant::now(), report });
+        let previous = previous.map(|heard| heard.report.elements.elements).unwrap_or_default();
         for (database, attempt) in attempts {
             let heard = self.heard.lock();
             let up = model.instances.values().filter(|instance| instance.up);
@@ -238,6 +239,10 @@ impl ManagementGroup {
                 }
                 Ok(Ok(Reply::Reported { refused })) => {
                     for (element, recorded, reported) in refused {
+                        // A report on a stalled connection can arrive after a later one. A real mismatch is repeated.
+                        if !previous.iter().any(|before| before.element == element && before.status == reported) {
+                            continue;
+                        }
                         tracing::error!(
                             instance,
                             element,

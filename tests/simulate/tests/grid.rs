@@ -77,6 +77,13 @@ fn a_host_with_two_faults_at_once_does_not_stop_the_others() {
 }
 
 #[test]
+fn a_report_that_a_later_one_has_overtaken_is_no_error() {
+    let faults = "redistribute+split,redistribute+partition+large-loss --fault-time 1500ms --disaster none";
+    let (code, output) = simulate(&format!("run 594 --faults {faults}"));
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
 fn the_advice_recovers_from_one_replica_set_without_copies_beside_another_without_a_majority() {
     passes(1, "--hosts 4 -k 3 --replica-sets 4 --workloads set --faults none --fault-time 0s --disaster lost-set");
 }
