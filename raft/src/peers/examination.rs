@@ -29,6 +29,9 @@ pub(super) const SERVICE: ServiceId = 13;
 /// The message that asks its receiver to examine its own peers.
 const EXAMINE: &[u8] = b"?";
 
+/// Begins the message that names an instance which has given up its connection to the receiver for a detour.
+const DETOUR: &[u8] = b"!";
+
 /// More than a jumbo frame.
 static LARGE: [u8; 12 << 10] = [0; 12 << 10];
 
@@ -59,7 +62,7 @@ struct State {
     suspects: BTreeSet<InstanceId>,
     lossy: BTreeSet<InstanceId>,
     is_impaired: bool,
-    /// When the connection to a peer was last given up for a detour.
+    /// When a connection to or from a peer was last given up for a detour.
     detours: BTreeMap<InstanceId, Instant>,
 }
 
@@ -70,7 +73,7 @@ impl Findings {
         self.wanted.notify_one();
     }
 
-    /// The connection to this peer has stalled, while a third instance reaches it.
+    /// A connection with this peer has stalled, while a third instance reaches both.
     pub(super) fn note_detour(&self, peer: InstanceId) {
         self.state.lock().detours.insert(peer, Instant::now());
     }
@@ -79,9 +82,15 @@ impl Findings {
     pub(super) fn echo(&self, message: Bytes) -> Bytes {
         if message == EXAMINE {
             self.wanted.notify_one();
+        } else if let Some(Ok(peer)) = message.strip_prefix(DETOUR).map(<[u8; 4]>::try_from) {
+            self.note_detour(InstanceId::from_be_bytes(peer));
         }
         message
     }
+}
+
+pub(super) fn detour_notice(own: InstanceId) -> Bytes {
+    [DETOUR, &own.to_be_bytes()].concat().into()
 }
 
 /// Whether a probe reached its peer and came back. An older binary refuses it, which shows as much of the way there.

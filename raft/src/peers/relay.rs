@@ -84,10 +84,13 @@ pub(super) async fn call(
 pub(super) async fn answers_by_detour(peers: Peers, to: InstanceId) -> bool {
     let direct = CallError::NotSent { to, reason: "the connection has stalled".into() };
     // An older binary refuses the probe.
-    let answer = call(&peers, to, examination::SERVICE, &Bytes::new(), direct).await;
+    let answer = call(&peers, to, examination::SERVICE, &Bytes::new(), direct.clone()).await;
     let answers = matches!(answer, Ok(_) | Err(CallError::Refused { .. }));
     if answers {
         tokio::time::sleep(DIRECT_ANSWER_LAG).await;
+        // The fault may be the peer's, and its own connections need not have stalled at the same time.
+        let (sender, notice) = (peers.clone(), examination::detour_notice(peers.identity().instance));
+        peers.run(async move { drop(call(&sender, to, examination::SERVICE, &notice, direct).await) });
     }
     answers
 }

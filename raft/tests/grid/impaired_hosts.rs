@@ -141,19 +141,21 @@ fn an_impaired_leader_that_reaches_only_the_witness_hands_over_to_it() {
 
 #[test]
 fn a_leader_hands_over_when_its_links_fail_in_turn() {
-    simulate(async || {
-        let (grid, term) = grid().await;
-        connect_bulk(&grid).await;
-        for peer in [2, 3] {
-            assert_eq!(grid.leader(SET).await, (1, term));
-            grid.links[&(1, peer)].set(Mode::Frozen);
-            until("the link is given up", || grid.running(1).peers.unreachable(peer) == Some(true)).await;
-            grid.links[&(1, peer)].set(Mode::Open);
-            until("it is back", || grid.running(1).peers.unreachable(peer) == Some(false)).await;
-        }
-        timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("it has made way");
-        grid.stop().await;
-    });
+    for links in [[(1, 2), (1, 3)], [(2, 1), (3, 1)]] {
+        simulate(async move || {
+            let (grid, term) = grid().await;
+            connect_bulk(&grid).await;
+            for (from, to) in links {
+                assert_eq!(grid.leader(SET).await, (1, term));
+                grid.links[&(from, to)].set(Mode::Frozen);
+                until("the link is given up", || grid.running(from).peers.unreachable(to) == Some(true)).await;
+                grid.links[&(from, to)].set(Mode::Open);
+                until("it is back", || grid.running(from).peers.unreachable(to) == Some(false)).await;
+            }
+            timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("it has made way");
+            grid.stop().await;
+        });
+    }
 }
 
 #[test]
