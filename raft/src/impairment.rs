@@ -17,10 +17,13 @@ use crate::host::{Groups, RaftHost};
 use crate::retirement::{Offer, Precheck, Readiness, Retiring, readiness};
 use crate::succession::has_quorum_without_us;
 use crate::types::{ElementId, GroupId, InstanceId};
-use crate::{CALM, beat, slow_disk};
+use crate::{CALM, beat};
 
 /// After a write of the log has waited for so long, reads of the stores will soon wait too.
 const HUNG_DISK: Duration = Duration::from_secs(3);
+
+/// One write that takes so long shows a slow disk. The log's own verdict needs several, which can take seconds.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
 
 /// The pause between two transfers of one group doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -39,7 +42,7 @@ enum Impairment {
 impl Impairment {
     fn of(host: &RaftHost) -> Option<Impairment> {
         let (peers, writing) = (host.peers(), host.log().writing_for());
-        let is_weak = slow_disk::hangs(writing) || host.log().is_disk_slow() || host.is_unfit();
+        let is_weak = writing >= Some(SLOW_WRITE) || host.log().is_disk_slow() || host.is_unfit();
         if writing >= Some(HUNG_DISK) {
             Some(Impairment::HungDisk)
         } else if peers.is_impaired() {
@@ -66,8 +69,9 @@ impl Impairment {
 
     fn concerns(self, group: &Group) -> bool {
         let is_missed = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
-        // The active manager needs all instances: it records those that it misses as down.
-        self != Impairment::WeakDisk || group.id() == GroupId::MANAGEMENT || group.voters().electorate().any(is_missed)
+        // The active manager records those that it misses as down, and then tolerates no full disk in their sets.
+        let misjudges = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unfit();
+        self != Impairment::WeakDisk || misjudges || group.voters().electorate().any(is_missed)
     }
 
     /// The instances of the groups' voters that would do better. Each is asked once, and no idle group is woken.
