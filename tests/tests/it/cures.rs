@@ -19,6 +19,8 @@ const SHOWN_BY: &[(&str, Option<&str>)] = &[
     ("network is cut", Some("heals_without_an_operator")),
     ("a majority of no replica set", Some("sends_clients_and_operators_to_the_others")),
     ("loses large packets", Some("receives_no_large_packets_gives_up_its_leaderships")),
+    // The simulated tests in `raft/tests/grid/impaired_hosts.rs` show this one.
+    ("One host is slow", None),
     ("short of CPU time", Some("cause_no_election_and_a_warning")),
     ("serves nothing", Some("leads_and_serves_nobody_ends")),
     ("cannot reach each other", Some("serve_by_way_of_the_third")),
