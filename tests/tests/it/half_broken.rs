@@ -75,7 +75,12 @@ async fn loses_large_packets(links: &[(usize, usize)], status: &str) {
     links.iter().for_each(|(from, to)| grid.network().set(*from, *to, Link::LosesLarge));
     is_served(&grid, 0).await;
     status_says(&grid, status).await;
-    readiness_becomes(&address, if links.len() > 1 { 503 } else { 200 }).await;
+    if links.len() > 1 {
+        readiness_becomes(&address, 503).await;
+    } else {
+        // It serves, but is not ready if one of its elements follows a leader across that link.
+        assert_eq!(get(&address, "/serving").await.unwrap().0, 200);
+    }
     is_served(&grid, 1000).await;
     grid.network().heal();
     readiness_becomes(&address, 200).await;
