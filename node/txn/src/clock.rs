@@ -28,6 +28,8 @@ pub struct Timestamp(pub u64);
 impl Timestamp {
     /// Before every timestamp ever assigned.
     pub const ZERO: Timestamp = Timestamp(0);
+    /// After everything.
+    pub(crate) const MAX: Timestamp = Timestamp(u64::MAX);
 
     /// The first timestamp of a millisecond since 1970.
     pub fn from_ms(ms: u64) -> Self {

@@ -12,6 +12,10 @@ use rand::rngs::StdRng;
 use crate::grid::Grid;
 use crate::plan::pick;
 
+/// The longest stall of a slow CPU, and the highest latency of a slow link, in milliseconds.
+const CPU_WAIT_MAX: u64 = 1500;
+const LATENCY_MAX: u64 = 300;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Fault {
     Kill,
@@ -48,10 +52,17 @@ impl Fault {
         }
     }
 
-    /// Whether `dbStatus` must name the host once the fault has lasted for a while.
-    pub(crate) fn shows_in_status(self) -> bool {
+    /// Whether `dbStatus` must name the host once the fault, which is in effect, has lasted for a while. Delays count
+    /// only at their highest level.
+    pub(crate) fn shows_in_status(self, grid: &Grid, victim: Host) -> bool {
         use Fault::*;
-        matches!(self, Kill | PowerCut | Freeze | SlowDisk | HungDisk | LowDisk | Partition | LargeLoss)
+        let is_slow = |from: Host, to| *from.link(to).latency.end() == LATENCY_MAX;
+        match self {
+            Kill | PowerCut | Freeze | SlowDisk | HungDisk | LowDisk | Partition | OneWay | LargeLoss => true,
+            SlowCpu => *victim.conditions().cpu_wait.end() == CPU_WAIT_MAX,
+            SlowLink => grid.others(victim).all(|other| is_slow(victim, other) && is_slow(other, victim)),
+            _ => false,
+        }
     }
 
     /// Starts the fault, which lasts until [`Grid::heal`]. One that keeps changing never returns.
@@ -81,7 +92,7 @@ impl Fault {
             Fault::KillAll => grid.hosts.iter().for_each(|host| crash(*host, Crash::Kill, rng)),
             Fault::PowerCutAll => grid.hosts.iter().for_each(|host| crash(*host, Crash::PowerCut, rng)),
             Fault::Freeze => victim.change(|host| host.is_frozen = true),
-            Fault::SlowCpu => victim.change(|host| host.cpu_wait = 0..=pick(&[20, 100, 400, 1500], rng)),
+            Fault::SlowCpu => victim.change(|host| host.cpu_wait = 0..=pick(&[20, 100, 400, CPU_WAIT_MAX], rng)),
             Fault::SlowDisk => victim.change(|host| host.disk_latency = 120..=pick(&[200, 800, 1800], rng)),
             Fault::HungDisk => victim.change(|host| host.is_disk_hung = true),
             Fault::LowDisk => victim.change(|host| host.free_bytes = 500 << 20),
@@ -98,7 +109,7 @@ impl Fault {
             Fault::LargeLoss => set_links(Link { segment_bytes_max: 1400, ..grid.sound_link() }, directions),
             Fault::PacketLoss => set_links(Link { loss: pick(&[0.01, 0.05], rng), ..grid.sound_link() }, directions),
             Fault::SlowLink => {
-                let latency = pick(&[30, 100, 300], rng);
+                let latency = pick(&[30, 100, LATENCY_MAX], rng);
                 set_links(Link { latency: latency / 2..=latency, ..grid.sound_link() }, directions);
             }
             Fault::Flap => loop {

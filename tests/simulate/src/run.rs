@@ -170,7 +170,7 @@ async fn run_episode(grid: &Grid, episode: &Episode, probes: &Probes, rng: &mut 
                 return Ok(());
             }
             if operation.is_none()
-                && matches!(faults[..], [fault] if fault.shows_in_status())
+                && matches!(faults[..], [fault] if fault.shows_in_status(grid, victim))
                 && *length >= liveness::DETECTION_MAX
             {
                 liveness::check_status(grid, victim).await?;

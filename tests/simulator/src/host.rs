@@ -137,6 +137,16 @@ impl Host {
         self.with(|machine| machine.disk = Some(empty));
     }
 
+    /// The state of its hardware.
+    pub fn conditions(self) -> Conditions {
+        self.with(|machine| machine.conditions.clone())
+    }
+
+    /// The path from this host to another.
+    pub fn link(self, to: Host) -> Link {
+        world::with(|world| world.network.link(self.0, to.0))
+    }
+
     /// Changes the state of its hardware.
     pub fn change(self, change: impl FnOnce(&mut Conditions)) {
         self.with(|machine| change(&mut machine.conditions));

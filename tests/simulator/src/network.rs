@@ -158,7 +158,7 @@ impl Network {
         }
     }
 
-    fn link(&self, from: usize, to: usize) -> Link {
+    pub(crate) fn link(&self, from: usize, to: usize) -> Link {
         self.links.get(&(from, to)).cloned().unwrap_or_default()
     }
 

@@ -178,7 +178,7 @@ impl ReplicaSet {
             _ => leader.last.max(self.clock.now()),
         };
         if self.options.breaks.horizon {
-            leader.promise(candidate, &self.clock);
+            leader.promise(candidate, Timestamp::MAX, &self.clock);
             return Ok(candidate);
         }
         let log = self.log.get().expect("an element that leads is attached");
@@ -191,7 +191,7 @@ impl ReplicaSet {
         if snapshot < candidate.minus(SNAPSHOT_AGE_MAX) {
             return Err(Wait::Horizon(candidate));
         }
-        leader.promise(snapshot, &self.clock);
+        leader.promise(snapshot, horizon, &self.clock);
         Ok(snapshot)
     }
 
@@ -201,20 +201,18 @@ impl ReplicaSet {
         if !state.keeps(at, true) && !self.options.breaks.garbage {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
-        let horizon = state.horizon;
+        let horizon = if self.options.breaks.horizon { Timestamp::MAX } else { state.horizon };
         let leader = leader(state);
         leader.demand = self.now();
         if self.options.breaks.foreign_snapshot {
             return Ok(Ok(at));
         }
-        if !self.options.breaks.horizon {
+        if horizon < at {
             let log = self.log.get().expect("an element that leads is attached");
-            if horizon < at {
-                leader.extend_horizon(log, &self.clock, &self.options, at);
-                return Ok(Err(Wait::Horizon(at)));
-            }
+            leader.extend_horizon(log, &self.clock, &self.options, at);
+            return Ok(Err(Wait::Horizon(at)));
         }
-        leader.promise(at, &self.clock);
+        leader.promise(at, horizon, &self.clock);
         let settled = leader.flight.first_key_value().is_none_or(|(first, _)| *first > at);
         Ok(if settled || self.options.breaks.safe_time { Ok(at) } else { Err(Wait::Settled(at)) })
     }

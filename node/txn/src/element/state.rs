@@ -542,8 +542,9 @@ impl Leader {
         at
     }
 
-    /// Promises that nothing will be assigned at or below a timestamp; it must be at or below the horizon.
-    pub(crate) fn promise(&mut self, at: Timestamp, clock: &Clock) {
+    /// Promises that nothing will be assigned at or below a timestamp.
+    pub(crate) fn promise(&mut self, at: Timestamp, horizon: Timestamp, clock: &Clock) {
+        assert!(at <= horizon, "no snapshot is above the horizon");
         self.last = self.last.max(at);
         clock.merge(at);
     }

@@ -79,7 +79,7 @@ impl BlockRequest<'_> {
     /// Returns the conflicting users at all gateways that respond.
     async fn send(&mut self, stage: Stage, awaited: &[Txn]) -> Vec<Txn> {
         let request = self.holder.next_message(self.blocks.clone(), stage, awaited);
-        self.holder.database.broadcast::<Vec<Txn>>(&request).await.into_iter().flat_map(|(_, users)| users).collect()
+        self.holder.database.broadcast::<Vec<Txn>>(&request).await.into_iter().flat_map(|(.., users)| users).collect()
     }
 
     fn show(&self, users: &[Txn]) {

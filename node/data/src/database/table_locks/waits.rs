@@ -4,17 +4,22 @@
 //! A cycle through a queued block ends when the waiter passes it. Any other needs a victim. The owner of a block is
 //! preferred, because an autocommit migration is retried unseen and an application's block is not. If the cycle
 //! includes an advisory lock, a session that waits for one is the victim, and finds that out itself.
+//!
+//! A block counts as abandoned if its gateway does not respond, or keeps responding much later than the others. One
+//! faulty host therefore cannot keep a table from the clients of the other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::{join, join_all};
 use quorate_levels::Feature;
 use quorate_sql::session::advisory_waits;
 use quorate_sql::storage::{Gateways as _, HeldTable, LockWait};
 use quorate_txn::protocol::TxnId;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use super::{Block, OwnerState, Report, Request, Txn, Usage, Wait};
 use crate::database::gateways::TABLE_LOCKS_TAG;
@@ -23,6 +28,10 @@ use crate::database::state::DatabaseState;
 /// The pauses between two checks double from `deadlock_timeout` up to this, unless that is longer.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// A response is late if it takes this much longer than the median.
+const LATE: Duration = Duration::from_millis(250);
+/// A wait ignores a gateway whose late responses add up to this.
+const LAG_MAX: Duration = Duration::from_millis(1500);
 
 fn encode(request: &Request) -> Bytes {
     postcard::to_extend(request, vec![TABLE_LOCKS_TAG]).expect("numbers always serialize").into()
@@ -30,6 +39,26 @@ fn encode(request: &Request) -> Bytes {
 
 fn gateway_of(txn: Txn) -> u32 {
     TxnId(txn).gateway().instance()
+}
+
+/// How late each gateway's recent responses were in total. A prompt response halves the total.
+#[derive(Default)]
+struct Lags(BTreeMap<u32, Duration>);
+
+impl Lags {
+    /// Notes the response times of one broadcast. If this host is the slow one, the median is high and nobody is late.
+    fn note(&mut self, times: &[(u32, Duration)]) {
+        let mut sorted = Vec::from_iter(times.iter().map(|(_, time)| *time));
+        sorted.sort_unstable();
+        for (gateway, time) in times {
+            let (lag, delay) = (self.0.entry(*gateway).or_default(), time.saturating_sub(sorted[sorted.len() / 2]));
+            *lag = if delay >= LATE { *lag + delay } else { *lag / 2 };
+        }
+    }
+
+    fn is_excessive(&self, gateway: u32) -> bool {
+        self.0.get(&gateway).is_some_and(|lag| *lag >= LAG_MAX)
+    }
 }
 
 /// The wait-for graph of the whole database.
@@ -72,13 +101,14 @@ impl WaitGraph {
 }
 
 impl DatabaseState {
-    /// The responses of all gateways that give one, with their numbers.
-    pub(super) async fn broadcast<T: DeserializeOwned>(&self, request: &Request) -> Vec<(u32, T)> {
+    /// The responses of all gateways that give one, each with the gateway's number and the time that it took.
+    pub(super) async fn broadcast<T: DeserializeOwned>(&self, request: &Request) -> Vec<(u32, Duration, T)> {
         let (request, mut gateways) = (encode(request), BTreeSet::from_iter(self.numbers()));
         gateways.insert(self.own());
-        let responses = join_all(gateways.iter().map(|gateway| self.ask(*gateway, request.clone()))).await;
-        let decoded = responses.into_iter().map(|response| postcard::from_bytes(&response?).ok());
-        gateways.into_iter().zip(decoded).filter_map(|(gateway, response)| Some((gateway, response?))).collect()
+        let began = Instant::now();
+        let ask = |gateway| self.ask(gateway, request.clone()).map(move |it| Some((gateway, began.elapsed(), it?)));
+        let responses = join_all(gateways.into_iter().map(ask)).await.into_iter().flatten();
+        responses.filter_map(|(gateway, time, it)| Some((gateway, time, postcard::from_bytes(&it).ok()?))).collect()
     }
 
     pub(super) async fn tell_others(&self, request: &Request) {
@@ -87,11 +117,13 @@ impl DatabaseState {
         join_all(others.into_iter().map(|gateway| self.ask(gateway, request.clone()))).await;
     }
 
-    /// The transactions of each gateway as that gateway reports them.
-    async fn survey(&self, with_usages: bool) -> Report {
+    /// The transactions of each gateway as that gateway reports them. Adds the response times to `lags`.
+    async fn survey(&self, with_usages: bool, lags: &mut Lags) -> Report {
         let mut all = Report::default();
         if self.feature_level() >= Feature::TableLocks.level() {
-            for (gateway, report) in self.broadcast::<Report>(&Request::Report { with_usages }).await {
+            let reports = self.broadcast::<Report>(&Request::Report { with_usages }).await;
+            lags.note(&Vec::from_iter(reports.iter().map(|(gateway, time, _)| (*gateway, *time))));
+            for (gateway, _, report) in reports {
                 all.usages.extend(report.usages);
                 all.waits.extend(report.waits);
                 all.owners.extend(report.owners.into_iter().filter(|(owner, _)| gateway_of(*owner) == gateway));
@@ -100,8 +132,8 @@ impl DatabaseState {
         all
     }
 
-    async fn wait_graph(&self) -> (WaitGraph, BTreeMap<Txn, OwnerState>) {
-        let (report, rows) = join(self.survey(false), self.coordinator.waits()).await;
+    async fn wait_graph(&self, lags: &mut Lags) -> (WaitGraph, BTreeMap<Txn, OwnerState>) {
+        let (report, rows) = join(self.survey(false, lags), self.coordinator.waits()).await;
         let rows = rows.into_iter().map(|wait| (wait.txn.0, wait.holder.0)).collect();
         (WaitGraph { tables: report.waits, rows }, report.owners)
     }
@@ -110,17 +142,18 @@ impl DatabaseState {
     /// cycle.
     pub(super) async fn watch_wait(&self, txn: Txn) -> Txn {
         let first = self.table_locks.deadlock_timeout.max(PAUSE_MIN);
-        let (mut pause, mut suspected) = (first, None);
+        let (mut pause, mut suspected, mut lags) = (first, None, Lags::default());
         loop {
             tokio::time::sleep(pause).await;
             let known = Vec::from_iter(self.table_locks.state.lock().owners.keys().copied());
-            let (mut graph, owners) = Box::pin(self.wait_graph()).await;
+            let (mut graph, mut owners) = Box::pin(self.wait_graph(&mut lags)).await;
+            owners.retain(|owner, _| !lags.is_excessive(gateway_of(*owner)));
             let deadlock = graph.deadlock(txn);
             if graph.ahead_of(txn).next().is_some() {
                 graph.rows.extend(Box::pin(advisory_waits(self)).await);
             }
             self.table_locks.change(|state| {
-                // The messages that ended or withdrew these blocks were lost, or their gateway is gone.
+                // The messages that ended or withdrew these blocks were lost, or their gateway is gone or too slow.
                 for owner in known.into_iter().filter(|owner| gateway_of(*owner) != self.own()) {
                     match (owners.get(&owner), state.owners.get_mut(&owner)) {
                         (None, _) => drop(state.owners.remove(&owner)),
@@ -145,7 +178,7 @@ impl DatabaseState {
 
     /// Each transaction that waits for a row or a table, with each that it waits for.
     pub(crate) async fn all_waits(&self) -> Vec<LockWait> {
-        let (WaitGraph { tables, rows }, _) = self.wait_graph().await;
+        let (WaitGraph { tables, rows }, _) = self.wait_graph(&mut Lags::default()).await;
         let rows = rows.into_iter().map(|(waiter, blocker)| LockWait { waiter, blocker, is_queued: false });
         let tables = tables.iter().flat_map(|(txn, wait)| {
             wait.blockers.iter().map(|it| LockWait { waiter: *txn, blocker: it.txn, is_queued: it.is_queued })
@@ -155,7 +188,7 @@ impl DatabaseState {
 
     /// The table locks for `pg_locks`.
     pub(crate) async fn all_table_locks(&self) -> Vec<HeldTable> {
-        let (report, mut locks) = (self.survey(true).await, Vec::new());
+        let (report, mut locks) = (self.survey(true, &mut Lags::default()).await, Vec::new());
         let held = report.usages.iter().map(|(txn, usages)| (txn, usages, true));
         for (txn, usages, is_granted) in held.chain(report.waits.iter().map(|(txn, wait)| (txn, &wait.usages, false))) {
             // No other usage of a table is taken after `Usage::Write`.
@@ -202,6 +235,24 @@ mod tests {
         };
         let tables = [(1, wait(1, vec![], 2, false)), (3, wait(3, vec![(7, Usage::Write)], 1, is_queued))];
         WaitGraph { tables: tables.into(), rows: vec![(2, 3)] }
+    }
+
+    /// The gateways with an excessive lag after these rounds of response times, in milliseconds.
+    fn laggards(rounds: &[&[u64]]) -> Vec<u32> {
+        let mut lags = Lags::default();
+        for times in rounds {
+            lags.note(&Vec::from_iter((0..).zip(times.iter().map(|ms| Duration::from_millis(*ms)))));
+        }
+        (0..3).filter(|gateway| lags.is_excessive(*gateway)).collect()
+    }
+
+    #[test]
+    fn only_a_gateway_that_keeps_responding_later_than_most_is_ignored() {
+        assert_eq!(laggards(&[&[0, 1, 600][..]; 3]), [2]);
+        assert_eq!(laggards(&[&[0, 600, 600][..]; 20]), [0; 0], "this host is the slow one");
+        assert_eq!(laggards(&[&[0, 600][..]; 20]), [0; 0], "either host may be the slow one");
+        assert_eq!(laggards(&[&[0, 1, 200][..]; 20]), [0; 0], "a distant host");
+        assert_eq!(laggards(&[&[0, 1, 1][..], &[0, 1, 1], &[0, 1, 900]].repeat(20)), [0; 0], "occasional stalls");
     }
 
     #[test]
