@@ -29,9 +29,9 @@ use crate::database::state::DatabaseState;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// A response is late if it takes this much longer than the median.
-const LATE: Duration = Duration::from_millis(250);
-/// A wait ignores a gateway whose late responses add up to this.
-const LAG_MAX: Duration = Duration::from_millis(1500);
+const LATE: Duration = Duration::from_millis(150);
+/// A wait ignores a gateway whose late responses add up to this. One response counts for at most half of it.
+const LAG_MAX: Duration = Duration::from_secs(1);
 
 fn encode(request: &Request) -> Bytes {
     postcard::to_extend(request, vec![TABLE_LOCKS_TAG]).expect("numbers always serialize").into()
@@ -52,7 +52,7 @@ impl Lags {
         sorted.sort_unstable();
         for (gateway, time) in times {
             let (lag, delay) = (self.0.entry(*gateway).or_default(), time.saturating_sub(sorted[sorted.len() / 2]));
-            *lag = if delay >= LATE { *lag + delay } else { *lag / 2 };
+            *lag = if delay >= LATE { *lag + delay.min(LAG_MAX / 2) } else { *lag / 2 };
         }
     }
 
@@ -248,11 +248,11 @@ mod tests {
 
     #[test]
     fn only_a_gateway_that_keeps_responding_later_than_most_is_ignored() {
-        assert_eq!(laggards(&[&[0, 1, 600][..]; 3]), [2]);
+        assert_eq!(laggards(&[&[0, 1, 250][..]; 5]), [2]);
         assert_eq!(laggards(&[&[0, 600, 600][..]; 20]), [0; 0], "this host is the slow one");
         assert_eq!(laggards(&[&[0, 600][..]; 20]), [0; 0], "either host may be the slow one");
-        assert_eq!(laggards(&[&[0, 1, 200][..]; 20]), [0; 0], "a distant host");
-        assert_eq!(laggards(&[&[0, 1, 1][..], &[0, 1, 1], &[0, 1, 900]].repeat(20)), [0; 0], "occasional stalls");
+        assert_eq!(laggards(&[&[0, 1, 100][..]; 20]), [0; 0], "a distant host");
+        assert_eq!(laggards(&[&[0, 1, 1][..], &[0, 1, 1900]].repeat(5)), [0; 0], "single stalls");
     }
 
     #[test]
