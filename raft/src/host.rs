@@ -33,9 +33,6 @@ use crate::types::{GroupId, InstanceId, Types};
 /// So many changes of leaders may wait for somebody who watches them.
 const FAILOVERS_WAITING: usize = 1024;
 
-/// Shorter round trips are not slow, however short the heartbeat interval is. A busy machine can cause them.
-const SLOW_LEAST: Duration = Duration::from_millis(150);
-
 /// Times of the protocol.
 #[derive(Clone, Debug)]
 pub struct RaftTimes {
@@ -117,6 +114,7 @@ impl RaftHost {
         }
         peers.register(service::SHARED_HEARTBEAT, Arc::new(quiescence::Receiver(groups.clone())));
         peers.run(quiescence::keep(peers.clone(), groups.clone(), times.heartbeat, times.election_max));
+        peers.set_heartbeat(times.heartbeat);
         let retiring = Arc::<Retiring>::default();
         peers.register(retirement::SERVICE, retiring.clone());
         peers.register(marks::SERVICE, peers.marks().clone());
@@ -208,7 +206,7 @@ impl RaftHost {
     /// Whether round trips to most instances keep taking longer than the heartbeat interval, for lack of CPU time or
     /// because of the network.
     pub(crate) fn is_slow(&self) -> bool {
-        self.peers().is_slower_than(Duration::from_millis(self.shared.config.heartbeat_interval).max(SLOW_LEAST))
+        self.peers().is_slow()
     }
 
     pub(crate) fn backoff(&self) -> &Arc<ElectionBackoff> {

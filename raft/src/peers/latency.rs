@@ -1,7 +1,7 @@
 //! The round-trip times of the pings on the consensus connections, which show whether this host is the slow one.
 //!
-//! They include the time for which either side waits for a CPU, but no disk. Pings that may have waited behind a long
-//! message are not noted, so that a bulk load does not depose its own leader.
+//! They include the time for which either side waits for a CPU, but no disk. The time that a ping may have waited
+//! behind other messages is deducted, so that a bulk load does not depose its own leader.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,10 +13,14 @@ use crate::types::InstanceId;
 
 /// A peer's latency is the shortest of so many successive round trips, so that a single stall does not count.
 const SAMPLES: usize = 3;
-/// Without a sample for so long, a peer is silent or busy, and says nothing about latency.
+/// Without a sample for so long, a peer is silent, and says nothing about latency.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(3);
 /// A host counts as slow for this long after the last sign, so that leaderships do not go back and forth.
 const MEMORY: Duration = Duration::from_secs(10);
+/// Shorter round trips are not slow, however short the heartbeat interval is. A busy machine can cause them.
+const LIMIT_MIN: Duration = Duration::from_millis(150);
+/// The lowest rate at which a sound link is assumed to carry the messages ahead of a ping.
+const BYTES_PER_SECOND: f64 = 2e6;
 
 #[derive(Default)]
 pub(super) struct Latencies(Mutex<State>);
@@ -26,25 +30,42 @@ struct State {
     /// When each peer's last sample ended, and its samples.
     peers: HashMap<InstanceId, (Instant, [Duration; SAMPLES])>,
     slow_at: Option<Instant>,
+    heartbeat: Duration,
 }
 
 impl Latencies {
-    /// The pong has arrived for a ping that was `sent` then.
-    pub(super) fn note(&self, peer: InstanceId, sent: Instant) {
+    /// Round trips are slow from the heartbeat interval on.
+    pub(super) fn set_heartbeat(&self, interval: Duration) {
+        self.0.lock().heartbeat = interval;
+    }
+
+    /// The pong has arrived for a ping that was `sent` then, behind up to so many bytes.
+    pub(super) fn note(&self, peer: InstanceId, sent: Instant, bytes_ahead: usize) {
+        let allowance = Duration::from_secs_f64(bytes_ahead as f64 / BYTES_PER_SECOND);
         let (mut state, now) = (self.0.lock(), Instant::now());
         let (ended, samples) = state.peers.entry(peer).or_insert((sent, [Duration::ZERO; SAMPLES]));
         if sent >= *ended {
             samples.rotate_right(1);
-            (*ended, samples[0]) = (now, now - sent);
+            (*ended, samples[0]) = (now, (now - sent).saturating_sub(allowance));
         }
     }
 
-    /// Whether most peers were lately at least `limit` away. With only one, the cause could be on either side.
-    pub(super) fn most_exceed(&self, limit: Duration) -> bool {
-        let State { peers, slow_at } = &mut *self.0.lock();
-        peers.retain(|_, (ended, _)| ended.elapsed() < SAMPLE_AGE_MAX);
-        let slow = peers.values().filter(|(_, samples)| samples.iter().all(|sample| *sample >= limit)).count();
-        if slow >= 2 && 2 * slow > peers.len() {
+    /// Whether one of the last round trips to a peer was slow, or none has ended lately.
+    pub(super) fn has_lagged(&self, peer: InstanceId) -> bool {
+        let state = self.0.lock();
+        let limit = state.heartbeat.max(LIMIT_MIN);
+        state.peers.get(&peer).is_some_and(|(ended, samples)| {
+            ended.elapsed() >= SAMPLE_AGE_MAX || samples.iter().any(|sample| *sample >= limit)
+        })
+    }
+
+    /// Whether the round trips to most peers were lately slow. With only one, the cause could be on either side.
+    pub(super) fn are_most_slow(&self) -> bool {
+        let State { peers, slow_at, heartbeat } = &mut *self.0.lock();
+        let limit = LIMIT_MIN.max(*heartbeat);
+        let recent = || peers.values().filter(|(ended, _)| ended.elapsed() < SAMPLE_AGE_MAX);
+        let slow = recent().filter(|(_, samples)| samples.iter().all(|sample| *sample >= limit)).count();
+        if slow >= 2 && 2 * slow > recent().count() {
             *slow_at = Some(Instant::now());
         }
         slow_at.is_some_and(|at| at.elapsed() < MEMORY)
@@ -57,15 +78,17 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(150);
+    fn ago(ms: u64) -> Instant {
+        Instant::now() - Duration::from_millis(ms)
+    }
 
     /// Whether the host is slow after each round, in which the first peers answer after so many milliseconds.
     async fn verdicts(latencies: &Latencies, rounds: &[&[u64]]) -> Vec<bool> {
         let mut verdicts = Vec::new();
         for times in rounds {
             advance(Duration::from_millis(600)).await;
-            (1..).zip(*times).for_each(|(peer, ms)| latencies.note(peer, Instant::now() - Duration::from_millis(*ms)));
-            verdicts.push(latencies.most_exceed(LIMIT));
+            (1..).zip(*times).for_each(|(peer, ms)| latencies.note(peer, ago(*ms), 0));
+            verdicts.push(latencies.are_most_slow());
         }
         verdicts
     }
@@ -81,12 +104,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_ping_is_not_slow_behind_a_bulk_load_or_within_the_heartbeat_interval() {
+        let latencies = Latencies::default();
+        advance(MEMORY).await;
+        latencies.note(1, ago(500), 1 << 20);
+        latencies.note(2, ago(500), 80 << 10);
+        assert_eq!([1, 2, 3].map(|peer| latencies.has_lagged(peer)), [false, true, false]);
+        latencies.set_heartbeat(Duration::from_millis(500));
+        assert!(!latencies.has_lagged(2));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_pongs_after_one_stall_are_one_sample() {
         let latencies = Latencies::default();
         advance(MEMORY).await;
         for ms in [1350, 750, 150] {
-            [1, 2].into_iter().for_each(|peer| latencies.note(peer, Instant::now() - Duration::from_millis(ms)));
+            [1, 2].into_iter().for_each(|peer| latencies.note(peer, ago(ms), 0));
         }
-        assert!(!latencies.most_exceed(LIMIT));
+        assert!(!latencies.are_most_slow());
     }
 }

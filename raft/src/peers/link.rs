@@ -1,6 +1,6 @@
 //! The calling side of a peer connection: connects, reconnects, matches answers to calls.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -293,8 +293,8 @@ impl Task {
         let mut detour: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut sent_long: Option<Instant> = None;
-        // A pong has shown that everything sent before this has arrived.
-        let mut drained = opened;
+        // The bytes sent since the last ping, and those between each unanswered ping and the one before it.
+        let (mut unpinged_bytes, mut bytes_ahead) = (0, VecDeque::new());
         loop {
             buffer.reserve(READ_RESERVE);
             tokio::select! {
@@ -312,12 +312,12 @@ impl Task {
                     }
                     (heard, detour) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
-                        if is_timed && frame.kind == Kind::Pong {
+                        if frame.kind == Kind::Pong
+                            && let Some(bytes) = bytes_ahead.pop_front()
+                            && let Some(shared) = self.shared.upgrade()
+                        {
                             let sent = opened + Duration::from_micros(frame.call).min(heard - opened);
-                            let had_clear_way = sent_long < Some(std::mem::replace(&mut drained, sent));
-                            if let Some(shared) = self.shared.upgrade().filter(|_| had_clear_way) {
-                                shared.latencies.note(self.to, sent);
-                            }
+                            shared.latencies.note(self.to, sent, bytes);
                         }
                         self.answer(frame);
                     }
@@ -332,6 +332,7 @@ impl Task {
                         bytes += frame.message.len();
                         out.put(&frame);
                     }
+                    unpinged_bytes += bytes;
                     if bytes > LONG_BYTES {
                         sent_long = Some(Instant::now());
                     }
@@ -364,6 +365,7 @@ impl Task {
                         pinged.get_or_insert_with(Instant::now);
                     }
                     if is_quiet || is_timed {
+                        bytes_ahead.extend(is_timed.then(|| std::mem::take(&mut unpinged_bytes)));
                         let call = opened.elapsed().as_micros() as u64;
                         out.put(&Frame { kind: Kind::Ping, service: 0, call, message: Bytes::new() });
                     }

@@ -429,9 +429,19 @@ impl Peers {
         relay::is_called_by(self, peer, from).await
     }
 
-    /// Whether the round trips to most peers keep taking `limit` or longer.
-    pub(crate) fn is_slower_than(&self, limit: Duration) -> bool {
-        self.shared.latencies.most_exceed(limit)
+    /// Sets the time from which a round trip is slow.
+    pub(crate) fn set_heartbeat(&self, interval: Duration) {
+        self.shared.latencies.set_heartbeat(interval);
+    }
+
+    /// Whether the round trips to most peers keep being slow.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.shared.latencies.are_most_slow()
+    }
+
+    /// Whether a peer has lately taken longer than the heartbeat interval to answer a ping. Its load does not count.
+    pub fn has_lagged(&self, peer: InstanceId) -> bool {
+        self.shared.latencies.has_lagged(peer)
     }
 
     /// Whether the last attempt to reach a peer found nobody; `None` if nothing was tried yet.

@@ -220,15 +220,18 @@ fn a_slow_leader_hands_over_unless_all_hosts_are_slow() {
 }
 
 #[test]
-fn pings_behind_long_appends_do_not_make_a_leader_slow() {
+fn a_slow_leader_hands_over_under_write_load_too() {
     simulate(async || {
         let (grid, term) = grid().await;
         [2, 3].into_iter().for_each(|peer| grid.links[&(1, peer)].set(Mode::Slow));
-        for number in 0..20 {
-            grid.group(1, SET).propose(term, command(number, &vec![0; 40 << 10])).await.unwrap();
-        }
-        assert_eq!(grid.leader(SET).await, (1, term));
-        timeout(2 * HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("without them, it makes way");
+        let writes = async {
+            let mut number = 0;
+            while grid.group(1, SET).propose(term, command(number, &vec![0; 40 << 10])).await.is_ok() {
+                number += 1;
+            }
+        };
+        timeout(2 * HANDOVER_MAX, writes).await.expect("it makes way");
+        grid.leader_but(SET, Some(1)).await;
         grid.stop().await;
     });
 }

@@ -5,8 +5,8 @@
 //! preferred, because an autocommit migration is retried unseen and an application's block is not. If the cycle
 //! includes an advisory lock, a session that waits for one is the victim, and finds that out itself.
 //!
-//! A block counts as abandoned if its gateway does not respond, or keeps responding much later than the others. One
-//! faulty host therefore cannot keep a table from the clients of the other hosts.
+//! A block counts as abandoned if its gateway does not respond, or if it keeps responding much later than the others
+//! and is slow to answer pings too. Locks at the leaders stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -147,7 +147,9 @@ impl DatabaseState {
             tokio::time::sleep(pause).await;
             let known = Vec::from_iter(self.table_locks.state.lock().owners.keys().copied());
             let (mut graph, mut owners) = Box::pin(self.wait_graph(&mut lags)).await;
-            owners.retain(|owner, _| !lags.is_excessive(gateway_of(*owner)));
+            // Responses are also late behind large requests, which do not delay pings.
+            let is_slow = |gateway| lags.is_excessive(gateway) && self.router.peers().has_lagged(gateway);
+            owners.retain(|owner, _| !is_slow(gateway_of(*owner)));
             let deadlock = graph.deadlock(txn);
             if graph.ahead_of(txn).next().is_some() {
                 graph.rows.extend(Box::pin(advisory_waits(self)).await);
