@@ -280,10 +280,10 @@ impl SessionTransaction {
 
     /// Locks the version row in every set, which orders all DDL commits, and returns the catalog of that version.
     async fn lock_version(&mut self) -> Result<Arc<CatalogSnapshot>, Error> {
-        let mut versions: Vec<(SetId, VersionRow)> = Vec::new();
-        for set in self.known.map.participants() {
-            let row = self.txn.lock_get(set, &[VersionRow::key()]).await.map_err(self.fail())?.pop().flatten();
-            versions.push((set, VersionRow::decode(row)?));
+        let (sets, mut versions) = (self.known.map.participants(), Vec::<(SetId, VersionRow)>::new());
+        let rows = self.txn.lock_everywhere(&sets, &[VersionRow::key()]).await.map_err(self.fail())?;
+        for (set, mut row) in sets.into_iter().zip(rows) {
+            versions.push((set, VersionRow::decode(row.pop().flatten())?));
         }
         let newest = versions.iter().max_by_key(|(_, version)| version.version);
         let &(set, version) = newest.ok_or_else(|| Error::internal("a map has no replica set"))?;

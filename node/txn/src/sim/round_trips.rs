@@ -289,6 +289,41 @@ fn pipelined_statements_lock_64_rows_in_one_round_trip() {
     });
 }
 
+/// DDL does this while the table's writers wait.
+#[test]
+fn a_key_is_locked_everywhere_in_two_round_trips() {
+    for sets in [3, 12, 48] {
+        super::runtime().block_on(async {
+            let grid = Grid::start(sets, true).await;
+            let change = grid.cost(async |txn| {
+                txn.lock_everywhere(&grid.sets, &[key()]).await?;
+                write(txn, &grid.sets).await
+            });
+            assert_eq!(change.await, (2 + 1, 2 * sets as usize));
+        });
+    }
+}
+
+#[test]
+fn locking_everywhere_waits_for_a_holder_in_any_set_and_reads_its_value() {
+    super::runtime().block_on(async {
+        let grid = Grid::start(4, true).await;
+        let begin = || grid.coordinator.begin(Options { queues: true, batches: true, ..Options::default() });
+        let (mut holder, mut txn, keys, value) = (begin(), begin(), [key()], Some(Bytes::from("new")));
+        holder.lock_get(3, &keys).await.unwrap();
+        holder.put(3, key(), value.clone(), false).await.unwrap();
+        let commit = async {
+            sleep(5 * ROUND_TRIP).await;
+            holder.commit().await.unwrap();
+        };
+        let (values, ()) = tokio::join!(txn.lock_everywhere(&grid.sets, &keys), commit);
+        assert_eq!(values.unwrap(), [[None], [None], [value], [None]]);
+        for set in &grid.sets {
+            assert!(lock_one(&mut begin(), &(*set, key()), IfHeld::Abort).await.is_err());
+        }
+    });
+}
+
 /// Otherwise a transaction would wait for a row while it holds later ones, which could cause a deadlock.
 #[test]
 fn rows_behind_a_held_row_are_not_kept_and_earlier_locks_are_not_lost() {

@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 
 use super::lock::LockResponse;
 use super::{LockLimit, Locked, Locking, Part, Transaction};
+use crate::coordinator::Options;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::protocol::{LockMode, Operation, Patience, SetId, Term, is_system_key};
 
@@ -129,6 +130,34 @@ impl Transaction {
             }
         }
         Ok(LockedSets { values, asked: open.last().map(|at| batch[*at].0) })
+    }
+
+    /// Locks the same keys exclusively in each of the sets, and reads their newest values. Without contention, that takes
+    /// two round trips. All callers must name the same set first: they queue there, so the other locks need no order.
+    pub async fn lock_everywhere(&mut self, sets: &[SetId], keys: &[Bytes]) -> Result<Vec<Values>, TxnError> {
+        let mut values = vec![Values::new(); sets.len()];
+        let Some((first, others)) = sets.split_first().filter(|_| !keys.is_empty()) else { return Ok(values) };
+        values[0] = self.lock_get(*first, keys).await?;
+        let Options { queues, batches, .. } = self.options;
+        if queues && batches && others.len() > 1 && self.parts.iter().all(|part| part.staged == 0) {
+            let requests = Vec::from_iter(others.iter().map(|set| (self.part(*set), keys)));
+            let responses = self.try_locks(&requests, Locking::default()).await?;
+            let responses = responses.into_iter().zip(1..).filter_map(|(response, position)| {
+                response.filter(|it| it.rows.iter().flatten().count() == keys.len()).map(|it| (it, position))
+            });
+            let mut responses: Vec<(LockResponse, usize)> = responses.collect();
+            // In this order no response lies behind the snapshot that an earlier one has moved.
+            responses.sort_unstable_by_key(|(response, position)| (response.snapshot, *position));
+            for (response, position) in responses {
+                let (at, mut locked) = (self.part(sets[position]), Vec::new());
+                self.record_locked(at, keys, Locking::default(), response, &mut locked).await?;
+                values[position] = locked.into_iter().map(Locked::into_value).collect::<Result<_, _>>()?;
+            }
+        }
+        for (set, values) in sets.iter().zip(&mut values).filter(|(_, values)| values.is_empty()) {
+            *values = self.lock_get(*set, keys).await?;
+        }
+        Ok(values)
     }
 
     /// The values of the keys if all of them are known to be locked, and otherwise none.
