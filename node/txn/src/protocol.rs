@@ -246,6 +246,9 @@ pub struct GatewayStatus {
     pub oldest_snapshot: Option<Timestamp>,
 }
 
+/// The age of the grid's own backfills. They give way to everybody, and hold their locks only briefly.
+pub const BACKGROUND_AGE: u64 = u64::MAX;
+
 /// How long a request may wait for locks and intents, and what its transaction is to the others who wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patience {

@@ -120,7 +120,8 @@ impl Database {
 impl storage::Database for Database {
     fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
         // The lowest priority is for background work, which yields instead of queueing for locks.
-        let queues = self.inner.feature_level() >= Feature::IsolationLevels.level() && options.age_of != Some(u64::MAX);
+        let is_background = options.age_of == Some(quorate_txn::protocol::BACKGROUND_AGE);
+        let queues = self.inner.feature_level() >= Feature::IsolationLevels.level() && !is_background;
         let txn = self.inner.coordinator.begin(Options {
             queues,
             batches: self.inner.feature_level() >= Feature::BatchedRequests.level(),

@@ -23,7 +23,7 @@ const GIVE_WAY_MAX: Duration = Duration::from_secs(2);
 
 /// The mover loses every deadlock.
 pub(super) fn youngest() -> Options {
-    Options { age_of: Some(u64::MAX), ..Options::default() }
+    Options { age_of: Some(crate::protocol::BACKGROUND_AGE), ..Options::default() }
 }
 
 pub(super) fn pages((start, end): (Bytes, Bytes)) -> ScanRange {

@@ -316,11 +316,37 @@ impl ReplicaSet {
                 };
                 match prepared {
                     Some(holder) if self.wait(Wait::Ended(holder), until).await? == Woken::Ready => {}
+                    _ if self.outwait_backfill(txn, request, &key, until).await? => {}
                     _ => break,
                 }
             }
         }
         Ok(taken)
+    }
+
+    /// Queues for a key that only a backfill holds, since NOWAIT and SKIP LOCKED must notice only other clients.
+    /// Returns whether its turn has come.
+    async fn outwait_backfill(
+        &self,
+        txn: TxnId,
+        request: &LockRequest,
+        key: &Bytes,
+        until: Duration,
+    ) -> Result<bool, Failure> {
+        let limit_ms = u32::try_from(until.saturating_sub(self.now()).as_millis()).unwrap_or(u32::MAX);
+        let patience = Patience { limit_ms, holds_locks: false, ..request.patience };
+        let acquired = {
+            let mut state = self.leading_state()?;
+            if limit_ms == 0 || !leader(&mut state).locks.is_only_backfilled(key) {
+                return Ok(false);
+            }
+            check_may_lock(&mut state, txn, self.now())?;
+            leader(&mut state).locks.lock_key(self.now(), txn, &patience, key, request.mode)
+        };
+        match Box::pin(self.acquired(acquired, key, &patience)).await {
+            Err(Failure::Refused(Refusal::LockTimeout { .. })) => Ok(false),
+            ended => ended.map(|()| true),
+        }
     }
 
     /// The newest version of a key, or what `stager` has staged there.

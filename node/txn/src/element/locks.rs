@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use self::key_shares::Moves;
 use self::runs::Runs;
 pub(super) use self::transfer::HeldLocks;
-use crate::protocol::{GatewayId, LockMode, Patience, Span, Tenure, TxnId, Waiting, is_system_key};
+use crate::protocol::{BACKGROUND_AGE, GatewayId, LockMode, Patience, Span, Tenure, TxnId, Waiting, is_system_key};
 
 /// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
 /// takes to find out what became of one whose gateway has gone; short enough not to hold others up when a set is down.
@@ -261,6 +261,12 @@ impl LockTable {
     /// Who has locked a key for itself.
     pub(crate) fn holder(&self, key: &Bytes) -> Option<TxnId> {
         self.holder_except(key, None)
+    }
+
+    /// Whether a backfill holds a key, and nobody waits for it yet.
+    pub(crate) fn is_only_backfilled(&self, key: &Bytes) -> bool {
+        let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.runs.holder(key, None));
+        holder.is_some_and(|(_, age)| age == BACKGROUND_AGE) && !self.queued.contains(key)
     }
 
     fn holder_except(&self, key: &Bytes, except: Option<TxnId>) -> Option<TxnId> {

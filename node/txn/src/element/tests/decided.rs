@@ -183,3 +183,21 @@ async fn who_skips_locked_rows_waits_only_a_moment_for_a_prepared_writer_whose_l
         assert_eq!(values, [ends.then(|| Some(b("1"))), Some(None)], "{handed_on}");
     }
 }
+
+#[tokio::test]
+async fn who_skips_locked_rows_waits_for_a_backfill_but_not_behind_another_client() {
+    let set = TestSet::new();
+    let patience = Patience { age: crate::protocol::BACKGROUND_AGE, ..patience(Some(1)) };
+    set.ask(Operation::Lock { patience, keys: vec![b("a")] }).await.unwrap();
+    let skip = |txn| {
+        let Operation::LockRows(request) = lock(txn, &["a"]) else { unreachable!() };
+        Operation::LockRows(Box::new(LockRequest { skip: true, ..*request }))
+    };
+    let has_row = |reply| matches!(reply, Reply::LockedRows { rows, .. } if rows[0].is_some());
+    let first = set.send(skip(2));
+    set.settle().await;
+    assert!(!first.is_finished());
+    assert!(!has_row(set.ask(skip(3)).await.unwrap()));
+    set.ask(Operation::Unlock { txn: id(1) }).await.unwrap();
+    assert!(has_row(first.await.unwrap().result.unwrap()));
+}
