@@ -123,6 +123,8 @@ pub(super) struct RowWriter {
     evaluator: StoredEvaluator,
     /// Set while a replication slot may need the changes.
     capture: Option<Box<ChangeCapture>>,
+    /// The rows are stored ones. Their generated columns and checks could give other results today.
+    keeps_values: bool,
 }
 
 impl RowWriter {
@@ -149,12 +151,13 @@ impl RowWriter {
             obligations,
             used: TableUse::default(),
             evaluator: StoredEvaluator::default(),
+            keeps_values: false,
         }
     }
 
     /// A writer that copies the table's own rows to new storage, which is no change for replication.
-    pub(super) fn for_rewrite(target: Arc<Target>) -> RowWriter {
-        RowWriter { capture: None, ..RowWriter::new(target, KeyCheck::Storage) }
+    pub(super) fn for_rewrite(target: Arc<Target>, keeps_values: bool) -> RowWriter {
+        RowWriter { capture: None, keeps_values, ..RowWriter::new(target, KeyCheck::Storage) }
     }
 
     /// Declares that the statement both inserts rows and changes others, in no certain order.
@@ -188,6 +191,8 @@ impl RowWriter {
         );
         let before = old.map(|old| &old.row[..]);
         match &mut new {
+            // A new primary key may have made columns NOT NULL.
+            Some(new) if self.keeps_values => check_not_null(table, new)?,
             Some(new) if target.must_await => Box::pin(self.complete(before, new, context, transaction)).await?,
             Some(new) => complete(&target, &Scope::of(context), before, new)?,
             None => {}

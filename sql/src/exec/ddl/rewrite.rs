@@ -119,7 +119,7 @@ impl Editor<'_> {
     /// Copies the stored rows in the order of their new primary key, and decodes only that key.
     async fn rekey_rows(&mut self, old: &Table, new: &Table) -> Result<(), Error> {
         let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
-        let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?);
+        let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?, true);
         let (codec, mut sort, mut values) = (codec(old), ExternalSort::new(&self.context, usize::MAX), Vec::new());
         let mut null_key = None;
         self.hold_rows(old).await?;
@@ -152,7 +152,7 @@ impl Editor<'_> {
 
     async fn copy_rows(&mut self, old: &Table, new: &Table, changed: &[(usize, Expr)]) -> Result<(), Error> {
         let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
-        let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?);
+        let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?, changed.is_empty());
         let (mut rows, mut evaluator) = (self.held_rows(old).await?, StoredEvaluator::default());
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
