@@ -258,8 +258,9 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
             let rows = match (lost.at_least, lost.rows) {
                 (true, _) if lost.home_slot.is_some() => "all".to_owned(),
                 (false, rows) if lost.home_slot.is_some() => format!("all {rows}"),
+                (true, 0) => "unknown, possibly all".to_owned(),
                 (true, rows) => format!("more than {rows}"),
-                (false, 0) => "few or none".to_owned(),
+                (false, 0) => "none".to_owned(),
                 (false, rows) => format!("about {rows}"),
             };
             vec![lost.table.clone(), rows, lost.referenced_by.join(", ")]

@@ -116,6 +116,10 @@ impl<P: Port> AdminService<P> {
                 sum.at_least |= table.at_least;
             }
         }
+        // A table with few distribution values, or without a key, can lie wholly in a set that was not counted.
+        tables
+            .values_mut()
+            .for_each(|table| table.at_least |= unseen > 0 && table.rows == 0 && table.home_slot.is_none());
         loss.tables = tables.into_values().collect();
         Ok(())
     }
