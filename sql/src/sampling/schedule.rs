@@ -16,7 +16,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const ROWS_PER_SECOND: f64 = 50_000.0;
 /// Each sample that finds no material change doubles the interval, up to this many times.
-const DOUBLINGS_MAX: u32 = 3;
+const DOUBLINGS_MAX: u32 = 5;
 /// Sampling time counts so many times against the budget: samples that change plans get 10 % of one thread's time,
 /// and all others 2 %.
 const USEFUL_COST: u32 = 10;
