@@ -618,6 +618,10 @@ impl Transaction for SessionTransaction {
         &mut self.changes
     }
 
+    fn awaits_repair(&self) -> bool {
+        !self.known.map.closed.is_empty()
+    }
+
     fn can_backfill(&self, table: &Table) -> bool {
         self.has_plain_routing(table)
     }

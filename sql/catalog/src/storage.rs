@@ -501,6 +501,10 @@ pub trait Transaction: Send {
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error>;
     /// The entries that the commit will write as its change record. Savepoints apply to them as to writes.
     fn change_log(&mut self) -> &mut changes::ChangeLog;
+    /// Whether a replica set was lost, and the repairs are not complete.
+    fn awaits_repair(&self) -> bool {
+        false
+    }
     /// Whether [`Self::backfill`] can write entries of this table's indexes.
     fn can_backfill(&self, table: &Table) -> bool {
         let _ = table;

@@ -197,6 +197,8 @@ impl Build {
     /// [`Build::end`] without the commit. It may wait for the table's open writers.
     pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         let mut catalog = locked_catalog(transaction, &[]).await?;
+        // Part of what was built may have been in the lost set.
+        let complete = complete && !transaction.awaits_repair();
         if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_under_way(table)) {
             catalog = Arc::new(self.ended(&catalog, table, complete)?);
             transaction.alter_catalog(catalog.clone()).await?;

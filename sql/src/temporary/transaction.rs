@@ -371,6 +371,10 @@ impl Transaction for TemporaryTransaction {
         Ok(())
     }
 
+    fn awaits_repair(&self) -> bool {
+        self.inner.awaits_repair()
+    }
+
     fn can_backfill(&self, table: &Table) -> bool {
         !table.is_temporary() && self.inner.can_backfill(table)
     }
