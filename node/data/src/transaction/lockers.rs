@@ -39,6 +39,7 @@ impl SessionTransaction {
             return self.want_to_read(tables);
         }
         for table in tables {
+            self.scope.add_locked(table);
             if how == TableUse::Write {
                 self.promote(table.id);
             } else if self.weak.as_ref().is_some_and(|weak| weak.validates_markers)

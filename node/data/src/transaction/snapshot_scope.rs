@@ -53,6 +53,13 @@ impl StatementScope {
         };
     }
 
+    /// Notes a table whose rows it may lock. Duplicated rows are locked in every set.
+    pub(super) fn add_locked(&mut self, table: &Table) {
+        if Placement::of_all(table) == Placement::Duplicate {
+            self.sets = Sets::Several;
+        }
+    }
+
     /// Whether its snapshot serves only reads of duplicated rows, which any set has.
     pub(super) fn reads_only_copies(&self) -> bool {
         self.sets == Sets::Any && self.has_own_snapshot && self.is_complete
