@@ -113,6 +113,11 @@ torture: build
 		"$(BIN)/quorate-torture" run --faults "$$fault" --time $(TIME) --out "$$out" $(ARGS); \
 		rm -r "$$out"; \
 	done
+	@for placement in auto moving; do \
+		out=$$(mktemp -d); \
+		"$(BIN)/quorate-torture" run --placement "$$placement" --time $(TIME) --out "$$out" $(ARGS); \
+		rm -r "$$out"; \
+	done
 	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
 
 RUNS ?= 40000

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use super::Session;
 use crate::advisor::{Constraints, advise};
 use crate::catalog::Table;
-use crate::error::Error;
+use crate::error::{Error, SqlState};
 use crate::exec::statement::present_catalog;
 use crate::settings::Settings;
 use crate::statistics::advice::PlacementAdvice;
@@ -167,12 +167,18 @@ impl Session {
             if self.move_policy().await.is_none() {
                 return Ok(false);
             }
-            for statement in [&format!("SET lock_timeout = {}", MOVE_LOCK_TIMEOUT.as_millis()), &advice.statement] {
-                let mut script = self.script(statement)?;
-                while script.next(self).await?.is_some() {}
+            let moved = async {
+                for statement in [&format!("SET lock_timeout = {}", MOVE_LOCK_TIMEOUT.as_millis()), &advice.statement] {
+                    let mut script = self.script(statement)?;
+                    while script.next(self).await?.is_some() {}
+                }
+                Ok(true)
+            };
+            let moved: Result<bool, Error> = moved.await;
+            if moved.as_ref().err().is_none_or(|error| error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN) {
+                reviews.moved.insert(advice.table, Instant::now());
             }
-            reviews.moved.insert(advice.table, Instant::now());
-            Ok(true)
+            moved
         })
     }
 }

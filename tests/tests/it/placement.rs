@@ -29,7 +29,8 @@ async fn lost_whole(grid: &Grid, instance: usize) -> Vec<(String, Option<u64>)> 
         grid.admin().must(&format!("--json dbDistribute demo -evict localhost.instance{instance} -dryRun")).await;
     let tables = serde_json::from_str::<DbDistributeReply>(&said).unwrap().loss.unwrap().tables;
     assert!(tables.iter().any(|lost| lost.table == "child" && lost.home_slot.is_none()), "{tables:?}");
-    let whole = tables.into_iter().filter(|lost| lost.table != "child").inspect(|it| assert_eq!(it.home_slot, Some(0)));
+    let whole = tables.into_iter().filter(|lost| !["child", "skewed"].contains(&&*lost.table));
+    let whole = whole.inspect(|it| assert_eq!(it.home_slot, Some(0)));
     whole.map(|lost| (lost.table, (!lost.at_least).then_some(lost.rows))).collect()
 }
 
@@ -49,6 +50,7 @@ async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
     // Neither stores rows, so neither is listed.
     let rowless = "CREATE VIEW shown AS TABLE heap; CREATE TABLE split (id int) PARTITION BY RANGE (id)";
     grid.session(home).batch(rowless).await.unwrap();
+    grid.session(home).batch("CREATE TABLE skewed (id int PRIMARY KEY) DISTRIBUTE BY HASH (id)").await.unwrap();
     let whole = |rows| vec![("heap".to_owned(), rows), ("parent".to_owned(), rows)];
     assert_eq!(lost_whole(&grid, home).await, whole(Some(300)));
     assert_eq!(lost_whole(&grid, second).await, []);
@@ -66,6 +68,11 @@ async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
             );
             session.batch(&block).await.unwrap();
         }
+        // A move that cannot commit fails before it makes anybody wait, or waits itself.
+        session.batch("BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE heap SET n = n WHERE n = 8").await.unwrap();
+        let refusal = grid.session(gateway).batch("ALTER TABLE heap DISTRIBUTE BY HASH").await.unwrap_err();
+        assert_eq!(refusal.code(), Some("58000"), "{refusal}");
+        session.batch("COMMIT").await.unwrap();
         assert_eq!(partially(&mut grid, gateway, "SELECT count(*) FROM heap").await, ["300", ""]);
         grid.restart(down);
         grid.settled().await;
@@ -79,6 +86,8 @@ async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
     let asked = grid.admin().run(&command.split(' ').collect::<Vec<_>>()).await;
     let screen = format!("{}{}", asked.out, asked.err);
     assert!(screen.lines().any(|line| line.split_whitespace().eq(["heap", "all"])), "{screen}");
+    // The set that was counted has none of its rows, which says nothing about the lost one.
+    assert!(screen.lines().any(|line| line.starts_with("skewed") && line.contains("possibly all")), "{screen}");
     grid.admin().must(&format!("{command} -yes")).await;
     let mut session = grid.session(second);
     session.batch("INSERT INTO parent (email) VALUES ('1@x')").await.unwrap();
@@ -154,6 +163,14 @@ async fn tables_move_beside_clients_that_never_retry() {
         }
         commits
     };
+    // No other client locks these rows.
+    let impatient = async {
+        let mut session = grid.session(2);
+        for n in (2..300).cycle().take_while(|_| !has_ended.get()) {
+            let lock = format!("SELECT FROM heap WHERE n = {n} FOR UPDATE NOWAIT");
+            session.batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {lock}; COMMIT")).await.unwrap();
+        }
+    };
     let moves = async {
         for clause in ["DISTRIBUTE BY HASH", "DUPLICATE", "DISTRIBUTE BY DEFAULT"] {
             for table in ["parent", "heap"] {
@@ -162,7 +179,7 @@ async fn tables_move_beside_clients_that_never_retry() {
         }
         has_ended.set(true);
     };
-    let (commits, ()) = tokio::join!(join_all([1, 2, 3].map(client)), moves);
+    let (commits, (), ()) = tokio::join!(join_all([1, 2, 3].map(client)), impatient, moves);
     let commits: i64 = commits.into_iter().sum();
     assert_eq!(admin.number("SELECT sum(visits) FROM parent").await.unwrap(), commits);
     assert_eq!(admin.number("SELECT count(*) FROM heap").await.unwrap(), 700 + commits);

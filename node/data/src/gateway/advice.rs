@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::HOME_SLOT;
-use quorate_sql::error::Error;
+use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::PlacementReviews;
 use quorate_sql::statistics::advice::{PlacementAdvice, PredictedCost};
 
@@ -19,6 +19,8 @@ use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, own_session};
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(3);
+/// No move starts unless all gateways that are running respond within this time.
+const RESPONSE_MAX: Duration = Duration::from_millis(500);
 
 fn cost_message(PredictedCost { requests, two_phase, busiest_set }: PredictedCost) -> pb::PredictedCost {
     pb::PredictedCost { requests, two_phase, busiest_set }
@@ -69,12 +71,26 @@ pub(crate) async fn keep_placing(database: Arc<DatabaseState>) {
 
 async fn review(database: &Arc<DatabaseState>, reviews: &mut PlacementReviews) -> Result<(), Error> {
     let mut session = own_session(database, Access::Open)?;
-    for advice in session.review_placement(reviews, Instant::now()).await? {
-        if !session.follow_advice(&advice, reviews).await? {
-            break;
+    let (due, mut result) = (session.review_placement(reviews, Instant::now()).await?, Ok(()));
+    for group in due.chunk_by(|a, b| a.group == b.group) {
+        for advice in group {
+            // The table's writers would wait with the move for a gateway that hangs.
+            if tokio::time::timeout(RESPONSE_MAX, database.all_table_locks()).await.is_err() {
+                return result;
+            }
+            match session.follow_advice(advice, reviews).await {
+                Ok(true) => {}
+                Ok(false) => return result,
+                // A table that is never free must not hold up the other groups.
+                Err(error) if error.code == SqlState::LOCK_NOT_AVAILABLE => {
+                    result = Err(error);
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+            let PlacementAdvice { statement, reason, .. } = advice;
+            tracing::info!(database = database.name, statement, reason, "the placement advisor has moved a table");
         }
-        let PlacementAdvice { statement, reason, .. } = advice;
-        tracing::info!(database = database.name, statement, reason, "the placement advisor has moved a table");
     }
-    Ok(())
+    result
 }

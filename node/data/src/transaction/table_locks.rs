@@ -396,6 +396,10 @@ impl SessionTransaction {
         }
         // A transaction without statements is the grid's own work, or ends an online change.
         let policy = WaitPolicy { timeout: self.lock_timeout, yields: self.tables.yields || !self.has_level };
+        if policy.yields && !self.holder().has_blocks() {
+            // Its commit needs every set. The users of sound sets must not wait while it finds out that one is down.
+            Box::pin(self.database.coordinator.standings(&self.complete())).await.map_err(self.fail())?;
+        }
         Box::pin(self.holder().block(blocks, policy)).await.map_err(self.fail())
     }
 
@@ -405,9 +409,7 @@ impl SessionTransaction {
         let own = self.own_catalog();
         self.block_users([(table, self.block_for(&own, table, self.spares_lockers(&own, table)))].into()).await?;
         if self.lock_descriptions(vec![table], vec![table]).await? {
-            for set in self.complete() {
-                self.txn.catch_up(set).await.map_err(self.fail())?;
-            }
+            self.txn.catch_up_with(&self.complete()).await.map_err(self.fail())?;
             // Its rows are about to be read by the definition in the transaction's catalog.
             self.uses(table);
             self.compare_pending().await?;
@@ -427,9 +429,7 @@ impl SessionTransaction {
         let keys = rows.iter().copied().map(table_key).chain(markers.iter().copied().map(marker_key));
         let keys = Vec::from_iter(keys.chain(of_lockers.iter().copied().map(locker_marker_key)));
         self.tables.log.keys.extend_from_slice(&keys);
-        for set in self.complete() {
-            self.txn.lock_get(set, &keys).await.map_err(self.fail())?;
-        }
+        self.txn.lock_everywhere(&self.complete(), &keys).await.map_err(self.fail())?;
         for id in &rows {
             self.tables.locked_rows.insert(*id);
         }

@@ -99,9 +99,10 @@ impl Editor<'_> {
                 }
             }
         }
+        let may_have_twins = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
         if self.is_automatic() {
-            // A user may have pinned it since the advisor chose it.
-            if old.is_pinned {
+            // Since the advisor chose it, a user may have pinned it, or added an index that prevents an online move.
+            if old.is_pinned || !may_have_twins {
                 return Ok(());
             }
             new.is_pinned = false;
@@ -110,7 +111,6 @@ impl Editor<'_> {
         if rows_stay || old.is_partitioned() {
             return self.save(new);
         }
-        let may_have_twins = old.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan());
         if !may_have_twins || !self.goes_online(&old).await? {
             return self.rewrite(new, &[]).await;
         }

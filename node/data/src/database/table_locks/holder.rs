@@ -186,6 +186,10 @@ impl TableHolder {
         }
     }
 
+    pub(crate) fn has_blocks(&self) -> bool {
+        !self.granted.is_empty()
+    }
+
     /// Whether it has this usage of a table, or a stronger one.
     pub(crate) fn has(&self, table: u32, usage: Usage) -> bool {
         covers(&self.usages, table, usage)
