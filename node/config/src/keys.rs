@@ -193,7 +193,7 @@ pub const KEYS: &[Key] = &[
         value: "HOST:PORT",
         default: None,
         help: "Address of the web console, health probes and metrics\n\
-               /live, /ready, /serving, /state and /metrics need no authentication. Default: no HTTP listener. The\n\
+               The health probes, /state and /metrics need no authentication. Default: no HTTP listener. The\n\
                packaged configuration file uses 127.0.0.1:7520.",
         set: |draft, value| value.address().map(|address| draft.http_listen = Some(address)),
     },

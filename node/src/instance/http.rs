@@ -1,4 +1,4 @@
-//! The HTTP listener. `/live`, `/ready`, `/serving`, `/state` and `/metrics` are public; the read-only console needs
+//! The HTTP listener. The health probes, `/state` and `/metrics` are public; the read-only console needs
 //! [access](console::access).
 //!
 //! A connection carries one request, with or without TLS. Slow and surplus connections are closed, the oldest first,
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{Path, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
@@ -82,7 +82,7 @@ async fn exchange(socket: Socket, from: SocketAddr, console: Arc<Console>) -> io
 }
 
 fn routes(connection: Connection) -> Router {
-    let paths = "not found; available paths: /, /live, /ready, /serving, /state and /metrics";
+    let paths = "not found; available paths: /, /live, /ready, /serving, /leader/DATABASE, /state and /metrics";
     Router::new()
         .route("/", get(page))
         .route("/console/grid", get(async |State(it): State<Connection>| json(&it.console.grid().await)))
@@ -99,6 +99,7 @@ fn routes(connection: Connection) -> Router {
             "/serving",
             get(async |State(it): State<Connection>| verdict("serving", it.console.observed.why_not_serving())),
         )
+        .route("/leader/{database}", get(leader))
         .route("/state", get(async |State(it): State<Connection>| json(&it.console.observed.probe().await)))
         .route("/metrics", get(metrics))
         .fallback(async move || text(StatusCode::NOT_FOUND, paths))
@@ -139,6 +140,10 @@ async fn page() -> Response {
 
 fn verdict(word: &str, why_not: Option<String>) -> Response {
     why_not.map_or_else(|| text(StatusCode::OK, word), |why| text(StatusCode::SERVICE_UNAVAILABLE, &why))
+}
+
+async fn leader(State(connection): State<Connection>, Path(database): Path<String>) -> Response {
+    verdict("leader", connection.console.observed.why_not_leading(&database))
 }
 
 /// Depends on no other instance, since a restart would not bring a majority back.

@@ -99,6 +99,12 @@ impl Observed {
         self.in_service().err().or_else(is_cut_off).map(str::to_owned)
     }
 
+    /// The clients of a database whose tables are at home are served fastest by the leader of that replica set.
+    pub(super) fn why_not_leading(&self, database: &str) -> Option<String> {
+        let leads = self.databases.find(database).is_some_and(|database| database.leads_home());
+        self.why_not_serving().or_else(|| (!leads).then(|| "it leads the home of no database of this name".to_owned()))
+    }
+
     /// Ready is an instance that is serving, is not being rebuilt, and whose elements of loaded databases have caught
     /// up and hear their leaders: the next instance can be stopped.
     pub(super) fn why_not_ready(&self) -> Option<String> {

@@ -46,6 +46,29 @@ pub(super) async fn metric(addresses: &[String], name: &str) -> anyhow::Result<V
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_load_balancer_finds_the_leader_of_the_home_also_after_a_failover() {
+    let mut grid = Grid::start().await;
+    let addresses = listen(&mut grid).await;
+    let only_leader = async |grid: &Grid, dead| {
+        eventually("only the leader passes", SETTLE, async || {
+            let mut passing = Vec::new();
+            for (number, address) in (1..).zip(&addresses).filter(|(number, _)| Some(*number) != dead) {
+                ensure!(get(address, "/leader/other").await?.0 == 503);
+                passing.extend((get(address, "/leader/demo").await?.0 == 200).then_some(number));
+            }
+            ensure!(passing == [grid.leader(1).await], "{passing:?}");
+            Ok(passing[0])
+        })
+        .await
+    };
+    let first: usize = only_leader(&grid, None).await;
+    grid.kill(first);
+    only_leader(&grid, Some(first)).await;
+    grid.restart(first);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
     let mut grid = Grid::start().await;
     let address = format!("127.0.0.1:{}", grid.port());

@@ -39,6 +39,11 @@ fn group_message(advice: &[PlacementAdvice]) -> pb::PlacementGroup {
 }
 
 impl Database {
+    /// Whether this instance leads the replica set of the home slot.
+    pub fn leads_home(&self) -> bool {
+        leads_home(&self.inner)
+    }
+
     /// The proposed changes of placement, for the database's replica sets or for this number of them.
     pub fn placement_advice(&self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<Vec<pb::PlacementGroup>, Error>> {
         Box::pin(async move {
