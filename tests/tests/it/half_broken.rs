@@ -158,6 +158,30 @@ async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {
     grid.finish().await;
 }
 
+/// Each stall is shorter than the timeout of a request.
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_keeps_waiting_for_the_table_lock_of_a_host_that_keeps_stalling() {
+    let mut grid = Grid::start().await;
+    let (mut reader, mut owner) = (grid.session(1), grid.session(3));
+    reader.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
+    owner.batch("BEGIN ISOLATION LEVEL READ COMMITTED; LOCK TABLE t").await.unwrap();
+    let read = "BEGIN ISOLATION LEVEL READ COMMITTED; TABLE t; COMMIT";
+    assert_eq!(grid.session(1).refused(&format!("SET lock_timeout = '2s'; {read}")).await, "55P03");
+    let stalling = async {
+        for (signal, ms) in [("STOP", 500), ("CONT", 20)].repeat(40) {
+            grid.instance(3).signal(signal);
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+        }
+    };
+    tokio::select! {
+        result = reader.batch(read) => result.unwrap(),
+        () = stalling => panic!("the reader still waits"),
+    }
+    grid.instance(3).signal("CONT");
+    owner.disconnect();
+    grid.finish().await;
+}
+
 /// As when the machine or the hypervisor pauses them all.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalls_of_the_whole_grid_cause_no_election_and_a_warning() {

@@ -44,7 +44,8 @@ fn hunt(line: &str, wanted: &[&str]) -> String {
 #[ignore = "needs libfaketime"]
 fn nothing_is_found_in_quorate() {
     let said = run(
-        "--time 40s --fault-time 2s --seed 1 --faults power-cut,clock+partition,sync-error,freeze,slow+flap,replace,drain",
+        "--time 44s --fault-time 2s --seed 1 \
+         --faults power-cut,clock+partition,sync-error,freeze,large-loss,slow+flap,replace,drain",
         &[],
         &[0],
     );
