@@ -158,7 +158,7 @@ async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {
     grid.finish().await;
 }
 
-/// Each stall is shorter than the timeout of a request.
+/// Each stall is shorter than the timeout of a request, and longer than the pause between two requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_keeps_waiting_for_the_table_lock_of_a_host_that_keeps_stalling() {
     let mut grid = Grid::start().await;
@@ -168,7 +168,7 @@ async fn nobody_keeps_waiting_for_the_table_lock_of_a_host_that_keeps_stalling()
     let read = "BEGIN ISOLATION LEVEL READ COMMITTED; TABLE t; COMMIT";
     assert_eq!(grid.session(1).refused(&format!("SET lock_timeout = '2s'; {read}")).await, "55P03");
     let stalling = async {
-        for (signal, ms) in [("STOP", 500), ("CONT", 20)].repeat(40) {
+        for (signal, ms) in [("STOP", 900), ("CONT", 20)].repeat(20) {
             grid.instance(3).signal(signal);
             tokio::time::sleep(Duration::from_millis(ms)).await;
         }
