@@ -56,7 +56,12 @@ async fn an_advisory_lock_outlasts_leaders_and_ends_with_its_gateway() {
     let waiter = tokio::time::timeout(SETTLE, waiting).await.unwrap().unwrap().unwrap();
     grid.restart(1);
     grid.settled().await;
-    assert_eq!(grid.session(3).number(free).await.unwrap(), 11);
+    // Until instance 3 has reconnected, it cannot ask the restarted instance, and leaves the locks to their holder.
+    eventually("the other locks are free", SETTLE, async || {
+        anyhow::ensure!(grid.session(3).number(free).await? == 11, "they are not");
+        Ok(())
+    })
+    .await;
     drop(waiter);
     grid.session(1).batch("SET lock_timeout = '30s'; SELECT pg_advisory_lock(1)").await.unwrap();
     grid.finish().await;
