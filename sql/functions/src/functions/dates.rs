@@ -366,11 +366,34 @@ pub(super) fn series_in_zone(_: Context<'_>, function: &super::FunctionSig, a: &
     if step.is_infinite() {
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot be infinite"));
     }
+    if next.cmp(&stop) != direction {
+        // Growing a large vector cannot be cancelled, so a series that cannot fit fails before it begins.
+        let length = least_series_length(next, stop, step);
+        quorate_budget::admit(length.saturating_mul(size_of::<Value>()))?;
+        // The bound may be low by a fourteenth, with steps of months.
+        values
+            .try_reserve(length.saturating_add(length / 14 + 2))
+            .map_err(|_| Error::new(SqlState::OUT_OF_MEMORY, "out of memory"))?;
+    }
     while next.cmp(&stop) != direction {
         crate::cancel::check_interrupt()?;
         quorate_budget::check()?;
         values.push(Value::TimestampTz(next));
-        next = step.add_to_timestamptz(next, &zone)?;
+        let following = step.add_to_timestamptz(next, &zone)?;
+        if std::mem::replace(&mut next, following) == following {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the series never ends")
+                .with_detail("Adding the step does not change the current value.")
+                .with_hint("Start it at a finite time, with a step that advances."));
+        }
     }
     Ok(function.set(values))
+}
+
+/// A lower bound on the number of steps from `start` to `stop`; 0 for an infinite start, which takes none.
+fn least_series_length(start: i64, stop: i64, step: Interval) -> usize {
+    let days = 31 * u128::from(step.months.unsigned_abs()) + u128::from(step.days.unsigned_abs());
+    // Daylight saving time makes some days longer.
+    let longest = days * 25 * 3600 * u128::from(USECS_PER_SEC.unsigned_abs()) + u128::from(step.micros.unsigned_abs());
+    let distance = if is_infinite(start) { 0 } else { u128::from(start.abs_diff(stop)) };
+    usize::try_from(distance / longest.max(1)).unwrap_or(usize::MAX)
 }
