@@ -6,6 +6,8 @@
 //! until [`LEASE`] after it *asked*, or until it changes its own vote. This is the one place where clocks are trusted: to run, and at rates that differ by
 //! less than a tenth.
 //!
+//! The leader can be a holder too. Its lease then stands in for the quorum check of a read, under writes as well.
+//!
 //! Leases are asked for only while somebody could use one. Whatever goes wrong, there is none, and readers ask the leader.
 
 mod gate;
@@ -68,15 +70,24 @@ impl Group {
         let Some(leases) = &self.inner.leases else { return false };
         let (lease, last) = (*leases.held.lock(), self.last_index());
         let applied = self.inner.leadership.last_applied();
-        if applied < last {
-            return false;
-        }
-        // Only now: the lease must still have held when the log was looked at.
+        // In this order: the lease must still have held when the log was looked at.
+        applied >= last && self.use_lease(leases, lease).is_some_and(|lease| applied >= lease.floor)
+    }
+
+    /// Whether this element leads in `term` now, by the promises of a quorum. Asks nobody, and says no without a lease.
+    pub fn leads_by_lease(&self, term: u64) -> bool {
+        let Some(leases) = &self.inner.leases else { return false };
+        let lease = *leases.held.lock();
+        self.use_lease(leases, lease).is_some_and(|lease| lease.vote == (self.element(), term))
+    }
+
+    /// Returns a lease if it holds now, and has it renewed if that is due.
+    fn use_lease(&self, leases: &Leases, lease: Option<Lease>) -> Option<Lease> {
         let age = lease.filter(|lease| self.vote() == Some(lease.vote)).map(|lease| lease.asked.elapsed());
         if age.is_none_or(|age| age >= RENEWAL) {
             leases.wanted.notify_one();
         }
-        age.is_some_and(|age| age < LEASE) && lease.is_some_and(|lease| applied >= lease.floor)
+        lease.filter(|_| age.is_some_and(|age| age < LEASE))
     }
 
     /// What a leader has to wait for before it answers anything: a holder may have shown its readers what is committed and not applied here yet.

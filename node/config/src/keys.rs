@@ -400,13 +400,13 @@ pub const KEYS: &[Key] = &[
         flag: "read-lease",
         value: "BOOLEAN",
         default: Some("off"),
-        help: "Serve reads by key from local copies under a lease (faster, but relies on clock rates)\n\
-               Applies to a serializable SELECT by key outside a transaction block, while its replica set is not\n\
-               being written. Such reads stay strictly serializable only if the monotonic clocks of all machines\n\
-               run at rates within 10% of each other. A clock that stops while its machine is suspended or migrated\n\
-               can cause stale reads. Writes wait for the slowest copy that holds a lease, and up to 0.4 s longer\n\
-               when that copy stops responding, a leader is lost or membership changes. Only instances with this\n\
-               key on take part.",
+        help: "Serve reads under a lease instead of a quorum check (faster, but relies on clock rates)\n\
+               A leader then confirms reads without asking other copies. Any copy serves a serializable SELECT by\n\
+               key outside a transaction block by itself, while its replica set is not being written. Reads stay\n\
+               up to date only if the monotonic clocks of all machines run at rates within 10% of each other. A\n\
+               clock that stops while its machine is suspended or migrated can cause stale reads. Writes wait for\n\
+               the slowest copy that holds a lease, and up to 0.4 s longer when that copy stops responding, a\n\
+               leader is lost or membership changes. Only instances with this key on hold or grant leases.",
         set: |draft, value| value.boolean().map(|on| draft.read_lease = on),
     },
     Key {

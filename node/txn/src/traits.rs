@@ -31,6 +31,12 @@ pub trait ReplicaLog: Send + Sync {
 
     /// Whether this element led in `term` when the voucher was read: that vote and its own are a quorum. Asks nobody.
     fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool;
+
+    /// Whether a lease shows that this element leads in `term` now (rule 27, local snapshots and read leases).
+    fn leads_by_lease(&self, term: Term) -> bool {
+        let _ = term;
+        false
+    }
 }
 
 /// Why a proposal has no reply.

@@ -100,6 +100,42 @@ fn no_successor_is_elected_while_a_lease_lasts() {
 }
 
 #[test]
+fn a_leader_s_lease_lasts_under_writes_and_ends_before_a_successor_leads() {
+    simulate(async || {
+        let grid = Grid::with_leases().await;
+        for round in 0..4 {
+            let (leader, term) = grid.leader(SET).await;
+            let (group, follower) = (grid.group(leader, SET), leader % 3 + 1);
+            until("it has a lease", || group.leads_by_lease(term)).await;
+            for number in 1..50 {
+                let (written, is_leased) =
+                    tokio::join!(group.propose(term, command(100 * round + number, b"")), async {
+                        tokio::task::yield_now().await;
+                        group.leads_by_lease(term)
+                    });
+                assert!(written.is_ok() && is_leased);
+            }
+            assert!(!group.leads_by_lease(term + 1) && !grid.group(follower, SET).leads_by_lease(term));
+
+            let has_successor = || (1..=3).any(|instance| grid.group(instance, SET).term() > Some(term));
+            let reads = until("another element leads", || {
+                let has_successor = has_successor();
+                assert!(!(group.leads_by_lease(term) && has_successor));
+                has_successor
+            });
+            if round % 2 == 0 {
+                grid.isolate(leader, Mode::Cut);
+                reads.await;
+                grid.isolate(leader, Mode::Open);
+            } else {
+                tokio::join!(grid.move_leader(SET, follower), reads);
+            }
+        }
+        grid.stop().await;
+    });
+}
+
+#[test]
 fn who_is_no_voter_any_more_is_not_current() {
     simulate(async || {
         let leased = Leased::start().await;
@@ -121,6 +157,8 @@ fn without_the_option_nobody_is_current() {
         for number in 1..20 {
             grid.propose(SET, number).await;
             assert!((1..=3).all(|instance| !grid.group(instance, SET).is_current()));
+            let (leader, term) = grid.leader(SET).await;
+            assert!(!grid.group(leader, SET).leads_by_lease(term));
         }
         grid.stop().await;
     });

@@ -48,6 +48,35 @@ async fn with_a_lease_an_instance_answers_by_itself_and_never_from_the_past() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_a_lease_serves_blocks_without_a_quorum_check_until_it_expires() {
+    let config = "read_lease = true\nreplica_set_timeout = '1s'".to_owned();
+    let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, config, ..Options::default() }).await;
+    grid.session(1).batch(TABLE).await.unwrap();
+    let block = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {READ}; SELECT sum(n) FROM t WHERE id < 9; COMMIT");
+    let leader = eventually("a leader that is cut off serves a block", SETTLE, async || {
+        (1..=3).for_each(|instance| grid.link_all(instance, Link::Open(Duration::ZERO)));
+        let leader = grid.leader(1).await;
+        let mut session = grid.session(leader);
+        for _ in 0..50 {
+            session.batch("UPDATE t SET n = n + 1 WHERE id = 1").await?;
+            session.batch(&block).await?;
+        }
+        grid.link_all(leader, Link::Refused);
+        session.batch(&block).await?;
+        Ok(leader)
+    })
+    .await;
+    eventually("a successor commits", SETTLE, async || {
+        Ok(grid.session(leader % 3 + 1).batch("UPDATE t SET n = -1").await?)
+    })
+    .await;
+    assert_eq!(grid.session(leader).refused(&block).await, "58000");
+    grid.link_all(leader, Link::Open(Duration::ZERO));
+    grid.settled().await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_of_single_rows_through_all_gateways_lose_nothing_and_wait_for_locks() {
     let grid = Grid::start().await;
     let mut holder = grid.session(1);

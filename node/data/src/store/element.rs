@@ -494,6 +494,10 @@ impl ReplicaLog for Log {
             (voucher.leader, voucher.term) == (group.element(), term) && group.is_proved_by(term, voucher.voter)
         })
     }
+
+    fn leads_by_lease(&self, term: Term) -> bool {
+        self.group().is_some_and(|group| group.leads_by_lease(term))
+    }
 }
 
 #[async_trait]

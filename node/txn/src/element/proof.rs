@@ -24,11 +24,13 @@ impl ReplicaSet {
         }
     }
 
-    /// The proof that a reader has asked for. Other voters are asked only if its voucher does not make a quorum.
+    /// The proof that a reader has asked for. Other voters are asked only if its voucher does not make a quorum, and
+    /// the leader has no lease.
     pub(super) async fn give(&self, proof: Proof, term: Term) -> Result<(), Failure> {
         match proof {
             Proof::Unwanted => Ok(()),
             Proof::Wanted(Some(voucher)) if self.log()?.is_proved_by(term, voucher) => Ok(()),
+            Proof::Wanted(_) if self.log()?.leads_by_lease(term) => Ok(()),
             Proof::Wanted(_) => self.prove(term).await,
         }
     }
