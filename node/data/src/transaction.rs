@@ -462,6 +462,14 @@ impl Transaction for SessionTransaction {
         self.stop_writers(table.id).await
     }
 
+    fn uses_unplanned_tables(&mut self) {
+        self.want_unplanned_tables();
+    }
+
+    fn release_unplanned_tables(&mut self) {
+        self.tables.holder.iter_mut().for_each(|holder| holder.release_unplanned());
+    }
+
     fn meets_ddl(&self) -> bool {
         self.altered.is_some() || self.database.held.any() || self.database.table_locks.has_blocks()
     }

@@ -427,6 +427,12 @@ pub trait Transaction: Send {
     fn uses_parent(&mut self, id: u32) {
         let _ = id;
     }
+    /// Declares, for the next [`Self::await_tables`], that the statement may reach tables beyond its plan when it can
+    /// no longer be retried. At READ COMMITTED, automatic moves then wait for the end of the transaction, or for
+    /// [`Self::release_unplanned_tables`]. A rollback to a savepoint does not end that.
+    fn uses_unplanned_tables(&mut self) {}
+    /// Declares that all statements that have called [`Self::uses_unplanned_tables`] are complete.
+    fn release_unplanned_tables(&mut self) {}
     /// As [`Self::uses_table`], for a catalog row that decided how a name was resolved. The row may be absent.
     fn uses_catalog_row(&mut self, id: u32);
     /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.

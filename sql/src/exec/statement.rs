@@ -105,6 +105,12 @@ pub(crate) async fn catalog_holds(
     }
 }
 
+/// Whether a top-level statement may reach tables beyond its plan when it can no longer be retried. COPY has consumed
+/// its input by then, a query has returned rows, a procedure has committed, or a routine has left a cursor open.
+pub(crate) fn outlives_retries(plan: &Plan) -> bool {
+    matches!(plan.body, Body::CopyIn(_)) || plan.effects.nests_statements()
+}
+
 fn table_use(plan: &Plan) -> TableUse {
     match (plan.effects.writers > 0 || plan.effects.is_utility, plan.effects.locks) {
         (true, _) => TableUse::Write,

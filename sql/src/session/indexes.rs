@@ -21,7 +21,7 @@ use crate::catalog::OutdatedObject;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
-use crate::storage::{Placement, TransactionOptions, repeated};
+use crate::storage::{ExcludedReaders, Placement, TransactionOptions, repeated};
 
 /// Most rows that a build locks at once; their writers wait for one commit of so many entries.
 const ROWS_AT_ONCE: usize = 512;
@@ -125,6 +125,9 @@ impl Session {
         let mut transaction = self.database.begin(&options)?;
         let is_automatic = build.is_automatic(&self.database.cached_catalog());
         transaction.set_lock_timeout(if is_automatic { Some(MOVE_LOCK_TIMEOUT) } else { lock_timeout });
+        if is_automatic {
+            transaction.exclude_readers(ExcludedReaders::Unplanned);
+        }
         let is_there = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
             interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupted)??

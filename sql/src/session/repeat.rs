@@ -48,6 +48,10 @@ pub(super) async fn repeatably(
         let error = match performed.await {
             Ok((outcome, view)) => {
                 open.transaction.release(savepoint);
+                open.has_streamed |= !outcome.is_complete();
+                if !surroundings.commits && !open.has_streamed && remembered.routines.suspended_cursors().is_empty() {
+                    open.transaction.release_unplanned_tables();
+                }
                 return Ok(Attempted { run, outcome, notices, view });
             }
             Err(error) => error,

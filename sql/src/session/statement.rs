@@ -24,7 +24,9 @@ use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, Remembered};
 use crate::exec::routines::TransactionChain;
 use crate::exec::routines::{Nesting, TopLevel};
-use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
+use crate::exec::statement::{
+    Mode, Outcome, Start, authorize, catalog_holds, check_writable, outlives_retries, perform, rely_on, valid,
+};
 use crate::exec::{Run, StatementContext};
 use crate::parse::Statement;
 use crate::parse::TableLock;
@@ -528,6 +530,9 @@ pub(super) async fn plan(
         let values = planned.as_ref().map_or(Ok(Vec::new()), |it| decoded(parameters, &it.parameters, &context.format));
         if let Err(error) = &values {
             planned = Err(error.clone());
+        }
+        if planned.as_deref().is_ok_and(outlives_retries) {
+            open.transaction.uses_unplanned_tables();
         }
         if catalog_holds(&planned, &mut *open.transaction).await? {
             let plan = planned?;

@@ -42,6 +42,8 @@ pub(super) struct Open {
     pub(super) is_alone: bool,
     /// A statement for which PostgreSQL takes a snapshot has started in it.
     pub(super) has_queried: bool,
+    /// A READ COMMITTED statement has returned before it was complete, and may still be running.
+    pub(super) has_streamed: bool,
     /// Something of it is kept in the session for its commit.
     pub(super) is_enlisted: bool,
     /// It can hold temporary objects.
@@ -112,6 +114,7 @@ impl Session {
             answered: 0,
             is_alone: false,
             has_queried: false,
+            has_streamed: false,
             is_enlisted: false,
             is_wrapped,
             catalog: None,

@@ -284,6 +284,14 @@ impl Transaction for TemporaryTransaction {
         if table.is_temporary() { Ok(()) } else { self.inner.hold_writers(table).await }
     }
 
+    fn uses_unplanned_tables(&mut self) {
+        self.inner.uses_unplanned_tables();
+    }
+
+    fn release_unplanned_tables(&mut self) {
+        self.inner.release_unplanned_tables();
+    }
+
     fn meets_ddl(&self) -> bool {
         self.inner.meets_ddl()
     }

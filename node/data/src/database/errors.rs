@@ -6,7 +6,7 @@ use quorate_txn::coordinator::{RetryCause, TxnError};
 use quorate_txn::protocol::SetId;
 
 use crate::replica_set::router::Router;
-use crate::store::catalog::table_of_key;
+use crate::store::catalog::{UNPLANNED_TABLES, table_of_key};
 
 /// Translates an error. `catalog` supplies table names, and `router` replica set numbers.
 pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Error {
@@ -112,6 +112,9 @@ fn describe(key: &[u8], catalog: &Catalog) -> String {
         // The key may be that of a row which a policy hides from the user.
         let key = table.show_key(key).filter(|_| !table.row_security);
         return key.map_or_else(|| format!("rows of table \"{}\"", table.display_name()), shown);
+    }
+    if table_of_key(key) == Some(UNPLANNED_TABLES) {
+        return "an automatic table move".to_owned();
     }
     match table_of_key(key).and_then(|id| catalog.relation_name(id)) {
         Some(name) => format!("the definition of \"{name}\""),

@@ -298,8 +298,8 @@ impl TableLocks {
     }
 
     /// Leaves a transaction with only these of its usages.
-    fn keep_usages(&self, txn: Txn, kept: &[(u32, Usage)]) {
-        self.change(|state| state.usages.insert(txn, kept.to_vec()));
+    fn keep_usages(&self, txn: Txn, kept: Vec<(u32, Usage)>) {
+        self.change(|state| state.usages.insert(txn, kept));
     }
 
     /// Removes everything that a transaction holds here.

@@ -33,6 +33,9 @@ pub const FIRST_STORAGE_ID: u32 = 1000;
 /// The pseudo table id under which the distribution map is stored.
 pub const MAP: u32 = 0;
 
+/// The pseudo table id of the table lock that stands for all tables that are not in a statement's plan.
+pub(crate) const UNPLANNED_TABLES: u32 = VERSION;
+
 const VERSION: u32 = 1;
 const TABLES: u32 = 2;
 /// The storage id of the records of transactions.

@@ -2,7 +2,8 @@
 //!
 //! Below SERIALIZABLE, a transaction has a usage of every catalog row that its commit relies on. A statement takes
 //! those of its plan before it runs, and is planned again if DDL came first. A statement that finds further tables
-//! while it runs, such as those of foreign keys and triggers, is retried in that case.
+//! while it runs, such as those of foreign keys and triggers, is retried in that case. One that cannot be retried has a
+//! usage of [`UNPLANNED_TABLES`], which only automatic moves block.
 //!
 //! A READ COMMITTED block also has a usage of the tables that it reads, unless `quorate.table_locks` is `writers`. An
 //! autocommit query takes one only while some transaction has blocks. No result relies on those usages.
@@ -11,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -27,7 +29,7 @@ use super::lock_log::LockLog;
 use super::lockers::Lockers;
 use crate::database::state::CATALOG_LEASE;
 use crate::database::table_locks::{Block, Blocks, TableHolder, Usage, WaitPolicy};
-use crate::store::catalog::{MAP, locker_marker_key, marker_key, table_key};
+use crate::store::catalog::{MAP, UNPLANNED_TABLES, locker_marker_key, marker_key, table_key};
 
 /// How long a transaction that may hold locks waits for a locked catalog row. Its DDL may be waiting for those locks.
 const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -172,6 +174,16 @@ impl SessionTransaction {
             for table in tables.iter().filter(|table| self.known.rows.contains_key(&table.id)) {
                 self.tables.want(table.id, Usage::Read);
             }
+        }
+    }
+
+    /// See [`quorate_sql::storage::Transaction::uses_unplanned_tables`].
+    pub(super) fn want_unplanned_tables(&mut self) {
+        if self.tables.is_enabled
+            && self.is_read_committed()
+            && self.database.has_auto_placement.load(Ordering::Relaxed)
+        {
+            self.tables.want(UNPLANNED_TABLES, Usage::Read);
         }
     }
 
@@ -393,6 +405,9 @@ impl SessionTransaction {
         blocks.retain(|id, _| self.known.rows.contains_key(id));
         if !self.tables.is_enabled || blocks.is_empty() {
             return Ok(());
+        }
+        if self.tables.excluded_readers == ExcludedReaders::Unplanned {
+            blocks.insert(UNPLANNED_TABLES, Block::AllAndReaders);
         }
         // A transaction without statements is the grid's own work, or ends an online change.
         let policy = WaitPolicy { timeout: self.lock_timeout, yields: self.tables.yields || !self.has_level };

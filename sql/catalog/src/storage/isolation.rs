@@ -122,6 +122,9 @@ pub enum ExcludedReaders {
     Of(Vec<u32>),
     /// Every table, as for a statement that drops objects together with their dependents.
     OfAll,
+    /// No table, but the transactions that have called [`super::Transaction::uses_unplanned_tables`]. For DDL that no
+    /// user has asked for, which must not fail them.
+    Unplanned,
 }
 
 /// A statement that begins.

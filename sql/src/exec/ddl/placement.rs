@@ -12,8 +12,8 @@ use crate::error::{Error, SqlState};
 use crate::exec::index_build::replacement;
 use crate::parse::TableName;
 use crate::parse::ddl::{DistributeBy, RelationKind};
-use crate::storage::Placement;
 use crate::storage::system_rows::SystemRow;
+use crate::storage::{ExcludedReaders, Placement};
 
 /// The distribution of a table without a DISTRIBUTE clause.
 fn by_key(table: &Table) -> Distribution {
@@ -106,6 +106,7 @@ impl Editor<'_> {
                 return Ok(());
             }
             new.is_pinned = false;
+            self.transaction.exclude_readers(ExcludedReaders::Unplanned);
         }
         let rows_stay = new.home == old.home && (new.home.is_some() || new.distribution == old.distribution);
         if rows_stay || old.is_partitioned() {

@@ -142,6 +142,7 @@ impl Invocation<'_> {
             strict_locks: settings.strict_locks(),
             readers_lock: settings.readers_lock(),
         });
+        self.transaction.uses_unplanned_tables();
         outcome?;
         if commits {
             remembered.coordination.wait_in_place(true);

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::{Block, Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
 use crate::database::state::DatabaseState;
-use crate::store::catalog::table_key;
+use crate::store::catalog::{UNPLANNED_TABLES, table_key};
 
 /// How long a request that yields keeps new users waiting at its first attempt. The slice doubles with each further
 /// one, so that the request gets past writers that always overlap.
@@ -28,6 +28,8 @@ const SLICE_FIRST: Duration = Duration::from_millis(200);
 const SLICE_MAX: Duration = Duration::from_millis(3200);
 /// How long a transaction waits for the gateways to remove its blocks.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
+
+const UNPLANNED: (u32, Usage) = (UNPLANNED_TABLES, Usage::Read);
 
 /// How a transaction waits.
 #[derive(Clone, Copy)]
@@ -51,7 +53,7 @@ pub(crate) struct TableHolder {
     txn: Txn,
     age: u64,
     usages: BTreeSet<(u32, Usage)>,
-    /// The same in the order in which they were taken.
+    /// The same in the order in which they were taken, without [`UNPLANNED`], which no savepoint releases.
     usage_log: Vec<(u32, Usage)>,
     granted: Blocks,
     /// The entries of `granted` in the order in which they were made. A later one replaces that of the same table.
@@ -156,7 +158,7 @@ impl TableHolder {
     }
 
     fn record_usages(&mut self, granted: &[(u32, Usage)]) {
-        self.usage_log.extend(granted.iter().filter(|usage| self.usages.insert(**usage)));
+        self.usage_log.extend(granted.iter().filter(|usage| self.usages.insert(**usage) && **usage != UNPLANNED));
     }
 
     /// Releases the usages that were taken since a mark, except those of the tables that it `keeps`.
@@ -164,8 +166,19 @@ impl TableHolder {
         let released = Vec::from_iter(self.usage_log.extract_if(mark.usages.., |(table, _)| !keeps(*table)));
         if !released.is_empty() {
             self.usages.retain(|usage| !released.contains(usage));
-            self.database.table_locks.keep_usages(self.txn, &self.usage_log);
+            self.publish_usages();
         }
+    }
+
+    pub(crate) fn release_unplanned(&mut self) {
+        if self.usages.remove(&UNPLANNED) {
+            self.publish_usages();
+        }
+    }
+
+    fn publish_usages(&self) {
+        let kept = self.usage_log.iter().chain(self.usages.get(&UNPLANNED));
+        self.database.table_locks.keep_usages(self.txn, kept.copied().collect());
     }
 
     /// Releases the blocks that were placed since a mark, or with `only_for_readers` lets readers pass them. Waits a
@@ -224,13 +237,13 @@ impl TableHolder {
                 changed.await;
             }
         };
-        supervise(&database, txn, wait, wanted.first().map(|(table, _)| *table), timeout, granted).await
+        supervise(&database, txn, wait, table_to_report(wanted.iter().map(|(table, _)| *table)), timeout, granted).await
     }
 
     /// Places blocks at all gateways, and waits until their tables have no conflicting users.
     pub(crate) async fn block(&mut self, blocks: Blocks, policy: WaitPolicy) -> Result<(), TxnError> {
         let blocks = missing_blocks(&self.granted, blocks);
-        let Some(table) = blocks.keys().next().copied() else { return Ok(()) };
+        let Some(table) = table_to_report(blocks.keys().copied()) else { return Ok(()) };
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
         let mut request = BlockRequest { holder: self, blocks };
         let users = request.send(Stage::Claimed, &[]).await;
@@ -280,6 +293,11 @@ impl Drop for TableHolder {
     fn drop(&mut self) {
         self.begin_release();
     }
+}
+
+/// The table that the error of a wait names. A user's table says more than [`UNPLANNED_TABLES`].
+fn table_to_report(tables: impl Iterator<Item = u32>) -> Option<u32> {
+    tables.min_by_key(|table| *table == UNPLANNED_TABLES)
 }
 
 async fn await_delivery(told: Option<JoinHandle<()>>) {
