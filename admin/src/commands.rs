@@ -306,13 +306,8 @@ impl Session {
                 ),
             };
             let first = if self.grid.pass().is_some() { format!("quorate-admin gridSecure; {first}") } else { first };
-            // One for each instance to lead.
-            let sets = match stores.max(reply.k as usize) {
-                0 | 1 => String::new(),
-                n => format!(" --replica-sets {n}"),
-            };
             format!(
-                "Grid {} created with k = {} (GUID {})\n\n{}\nNext: {first}quorate-admin dbCreate NAME{sets}\n",
+                "Grid {} created with k = {} (GUID {})\n\n{}\nNext: {first}quorate-admin dbCreate NAME\n",
                 reply.name,
                 reply.k,
                 reply.uuid,

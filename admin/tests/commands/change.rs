@@ -32,7 +32,7 @@ host1 instance1  1 active     up     2018-02-22 07:37:25 10.0.0.1:7500 10.0.0.1:
 host2 instance1  2 standby    up     2018-02-22 07:37:25 10.0.0.2:7500 10.0.0.2:7510
 host3 instance1  3 standby    up     2018-02-22 07:37:25 10.0.0.3:7500 10.0.0.3:7510
 
-Next: quorate-admin dbCreate NAME --replica-sets 3
+Next: quorate-admin dbCreate NAME
 "
     );
     let again = grid.run("gridCreate grid2");
@@ -48,7 +48,7 @@ fn more_copies_than_instances_are_told_before_the_first_database() {
     assert_eq!(made.code, 0);
     let next = "Next: start 2 more instances with roles = [\"data\"] and \
                 management_peers = [\"10.0.0.1:7510\", \"10.0.0.2:7510\", \"10.0.0.3:7510\"], \
-                because each copy of a row needs its own instance; then quorate-admin dbCreate NAME --replica-sets 5";
+                because each copy of a row needs its own instance; then quorate-admin dbCreate NAME";
     assert_eq!(made.out.lines().last(), Some(next));
 }
 
