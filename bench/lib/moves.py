@@ -1,11 +1,13 @@
 """Lets the placement advisor move a benchmark's tables while its clients run."""
 
+import json
 import re
 import time
 from collections import Counter
 
 from clients import Clients, Totals
 
+from local_grid import LocalGrid
 from peers import BenchmarkError, Connection
 
 # The advisor needs two periods for a move, and reviews a little late.
@@ -35,3 +37,14 @@ def await_moves(admin: Connection, clients: Clients, mode: str) -> Totals:
     summary = ", ".join(f"{count} {kind}" for kind, count in sorted(kinds.items()))
     print(f"  after {changed - start:.0f} s of moves: {summary}", flush=True)
     return totals
+
+
+def move_slots(grid: LocalGrid) -> bool:
+    """Applies the slot moves that the advisor proposes, as an operator would. Returns whether there were any."""
+    advice = json.loads(grid.admin(f"--json dbAdvise {grid.database}")).get("slots")
+    if advice:
+        moves = ",".join(f"{it['slot']}={it['replica_set']}" for it in advice["moves"])
+        grid.admin(f"dbDistribute {grid.database} -slots {moves} -apply")
+        shares = f"{advice['busiest_set_now']:.0%} → {advice['busiest_set_after']:.0%}"
+        print(f"  {len(advice['moves'])} slots have moved; predicted share of the busiest set: {shares}", flush=True)
+    return bool(advice)

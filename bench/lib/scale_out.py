@@ -5,6 +5,7 @@ ratio of its CPU time between two grids is a projected speedup. It leaves out al
 
 Each grid has one replica set per instance, with three copies, and PLACEMENT auto. Data and clients grow with the
 instances, and no schema names a distribution. The clients run at READ COMMITTED while the advisor moves the tables.
+If it then proposes slot moves, the script applies them and measures again. The target applies to the former figure.
 Messages are the TCP segments with data between instances. The cost of the idle grid is subtracted.
 """
 
@@ -18,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from clients import Clients, Totals, Workload
-from moves import await_moves
+from moves import await_moves, move_slots
 from tenants import Tenants
 
 import peers
@@ -30,6 +31,7 @@ from local_grid import LocalGrid
 from peers import BenchmarkError, Connection
 
 TARGET = 3
+PAUSE_SECONDS = 5
 WORKLOADS = ("tpcc", "tenant-column", "tenant-schemas")
 
 Check = Callable[[Counter[str]], bool]
@@ -56,6 +58,7 @@ class Cost:
 class Result:
     at_home: Cost
     moved: Cost
+    balanced: Cost
     during_moves: Totals
 
 
@@ -70,7 +73,8 @@ def parse_arguments() -> argparse.Namespace:
         "--tenants", type=peers.positive, default=4, metavar="N", help="or warehouses, per instance (default: 4)"
     )
     parser.add_argument("--no-duplicate", action="store_true", help="do not let the advisor duplicate tables")
-    parser.add_argument("--seconds", type=float, default=10, metavar="S", help="of each measurement (default: 10)")
+    parser.add_argument("--read-lease", action="store_true", help="start the instances with read_lease on")
+    parser.add_argument("--seconds", type=float, default=20, metavar="S", help="of each measurement (default: 20)")
     parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     parser.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
     arguments = parser.parse_args()
@@ -114,7 +118,7 @@ def usage(grid: LocalGrid, work: Callable[[], None]) -> Usage:
 
 
 def cost(grid: LocalGrid, clients: Clients, idle: Usage, seconds: float) -> Cost:
-    clients.run(seconds / 4, Totals())
+    clients.run(PAUSE_SECONDS / 2, Totals())
     totals = Totals()
     busy = usage(grid, lambda: clients.run(seconds, totals))
     if not totals.transactions:
@@ -131,33 +135,36 @@ def measure(arguments: argparse.Namespace, name: str, instances: int) -> Result:
         contextlib.ExitStack() as cleanup,
     ):
         grid = LocalGrid(arguments.quorate, folder, arguments.base_port, instances)
+        grid.options["read-lease"] = "on" if arguments.read_lease else "off"
         cleanup.callback(grid.stop)
         grid.start(replica_sets=instances, placement="auto")
         peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
         admin = cleanup.enter_context(peer.connect())
-        idle = usage(grid, lambda: time.sleep(arguments.seconds / 2))
+        idle = usage(grid, lambda: time.sleep(PAUSE_SECONDS))
         workload, check = load(name, arguments.tenants * instances, admin)
         # The load must count neither as the advisor's workload nor, by its compactions, as the clients' cost.
-        time.sleep(arguments.seconds / 2)
+        time.sleep(PAUSE_SECONDS)
         admin.execute("SELECT pg_stat_statements_reset()")
         clients = Clients([cleanup.enter_context(peer.connect(gateway=it)) for it in range(instances)], workload)
-        at_home = cost(grid, clients, idle, arguments.seconds)
+        at_home = cost(grid, clients, idle, PAUSE_SECONDS)
         during_moves = await_moves(admin, clients, "on" if arguments.no_duplicate else "duplicate")
-        result = Result(at_home, cost(grid, clients, idle, arguments.seconds), during_moves)
+        moved = cost(grid, clients, idle, arguments.seconds)
+        balanced = cost(grid, clients, idle, arguments.seconds) if move_slots(grid) else moved
+        result = Result(at_home, moved, balanced, during_moves)
         if not check(clients.committed):
             raise BenchmarkError(f"the tables of {name} are inconsistent")
-        print(f"  busiest instance: {at_home.busiest:.2f} ms at home, then {result.moved.busiest:.2f} ms", flush=True)
+        print(f"  busiest instance: {at_home.busiest:.2f} ms at home, then {moved.busiest:.2f} ms", flush=True)
         return result
 
 
 def table_line(name: str, instances: int, result: Result) -> list[str]:
-    at_home, moved, during = result.at_home, result.moved, result.during_moves
+    costs, during = (result.at_home, result.moved, result.balanced), result.during_moves
     return [
         name,
         str(instances),
-        f"{at_home.busiest:.2f} → {moved.busiest:.2f}",
-        f"{at_home.total:.2f} → {moved.total:.2f}",
-        f"{at_home.messages:.0f} → {moved.messages:.0f}",
+        " → ".join(f"{it.busiest:.3f}" for it in costs),
+        " → ".join(f"{it.total:.2f}" for it in costs),
+        " → ".join(f"{it.messages:.1f}" for it in costs),
         f"{1000 * max(max(times) for times in during.latencies.values()):.0f}",
         str(during.retries.total()),
     ]
@@ -167,7 +174,7 @@ def benchmark() -> bool:
     arguments = parse_arguments()
     results = {(name, it): measure(arguments, name, it) for name in arguments.workloads for it in arguments.instances}
     header = ["Workload", "Instances", "Busiest, ms", "All, ms", "Messages", "Slowest in moves, ms", "Retries in moves"]
-    print("\nPer transaction, at home → after the moves:\n")
+    print("\nPer transaction, at home → after the table moves → after the slot moves:\n")
     print(report.markdown(header, [table_line(*key, result) for key, result in results.items()]), end="\n\n")
     fewest, most, is_met = min(arguments.instances), max(arguments.instances), True
     # The target is for four times the instances, and in proportion for other sizes.
@@ -176,7 +183,8 @@ def benchmark() -> bool:
         speedup = results[name, fewest].moved.busiest / results[name, most].moved.busiest
         verdict = peers.verdict(speedup >= target)
         print(
-            f"{name}: projected speedup, {fewest} to {most} instances: {speedup:.1f} (at least {target:g}: {verdict})"
+            f"{name}: projected speedup, {fewest} to {most} instances: {speedup:.2f} (at least {target:g}: {verdict}); "
+            f"after the slot moves: {results[name, fewest].balanced.busiest / results[name, most].balanced.busiest:.2f}"
         )
         is_met &= speedup >= target
     return is_met

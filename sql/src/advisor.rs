@@ -2,12 +2,13 @@
 //!
 //! It replays the gateways' [sampled transactions](crate::statistics::traces) under other placements. [`groups`] finds
 //! the tables that are used together and the choices for each, [`cost`] prices one assignment, and [`search`] picks
-//! one. Those three are pure functions of the traces and the table statistics, and know no names. The advisor itself
-//! changes nothing, and no result of a statement depends on it.
+//! one. [`slots`] evens out the load of tables that have spread. Those four are pure functions of the traces and the
+//! table statistics, and know no names. The advisor itself changes nothing, and no result of a statement depends on it.
 
 mod cost;
 mod groups;
 mod search;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
@@ -17,17 +18,19 @@ use quorate_levels::Feature;
 use self::cost::ReplicaSets;
 use self::groups::{Group, Layout, MemberIndex};
 use crate::catalog::definition::{column_list, qualified_name};
-use crate::catalog::{Catalog, IndexKey, IndexPlacement, SLOTS, Table};
+use crate::catalog::{Catalog, HOME_SLOT, IndexKey, IndexPlacement, SLOTS, Table};
 use crate::coordination::Coordination;
 use crate::error::Error;
 use crate::sampling::recent_statistics;
-use crate::statistics::advice::PlacementAdvice;
+use crate::statistics::advice::{PlacementAdvice, SlotAdvice};
 use crate::statistics::traces::{ACCESSES_MAX, Trace};
 use crate::storage::Database;
 use crate::table_statistics::{Purpose, TableStatistics};
 
 /// Fewer traces say too little about a database's workload.
 const TRACES_MIN: usize = 100;
+/// Advice on slots replays each trace only once, and needs many for each slot.
+const SLOT_ACCESSES_MAX: usize = 8 * ACCESSES_MAX;
 
 /// The limits of the advice.
 pub(crate) struct Constraints<'a> {
@@ -44,21 +47,23 @@ impl Constraints<'_> {
         Constraints { sets: None, may_duplicate: true, may_place_indexes: true, may_move: &|_, _| true };
 }
 
-/// The proposals, with those of each group together.
-pub(crate) async fn advise(
+/// The replica sets, and the groups of the sampled transactions, which are thinned to `accesses_max`. `None` if there
+/// is nothing to advise on.
+async fn sampled_groups(
     database: &dyn Database,
     catalog: &Catalog,
     coordination: &Coordination,
     constraints: &Constraints<'_>,
-) -> Result<Vec<PlacementAdvice>, Error> {
+    accesses_max: usize,
+) -> Result<Option<(ReplicaSets, Vec<Group>)>, Error> {
     let even = |sets: NonZeroU16| (0..SLOTS).map(|slot| usize::from(slot % sets)).collect();
     let sets = ReplicaSets::new(constraints.sets.map_or_else(|| database.slot_owners(), even));
     if sets.count == 1 || database.feature_level() < Feature::HomePlacement.level() {
-        return Ok(Vec::new());
+        return Ok(None);
     }
-    let traces = usable(coordination.traces().await, catalog);
+    let traces = usable(coordination.traces().await, catalog, accesses_max);
     if traces.len() < TRACES_MIN {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     let ids = BTreeSet::from_iter(traces.iter().flat_map(|trace| &trace.accesses).map(|access| access.table));
     let mut tables = BTreeMap::new();
@@ -70,6 +75,35 @@ pub(crate) async fn advise(
         tables.insert(table.id, (table.clone(), estimates));
     }
     let groups = groups::split(traces, &tables, sets.count, constraints);
+    Ok(Some((sets, groups)))
+}
+
+/// The slot moves that even out the load of the replica sets, with the tables as they are placed now.
+pub(crate) async fn advise_slots(
+    database: &dyn Database,
+    catalog: &Catalog,
+    coordination: &Coordination,
+) -> Result<Option<SlotAdvice>, Error> {
+    let fixed = Constraints { may_place_indexes: false, may_move: &|_, _| false, ..Constraints::NONE };
+    let sampled = sampled_groups(database, catalog, coordination, &fixed, SLOT_ACCESSES_MAX).await?;
+    let Some((sets, groups)) = sampled else { return Ok(None) };
+    let of_indexes = catalog.tables().flat_map(|table| &table.indexes).filter_map(|index| match index.placement? {
+        IndexPlacement::Home(slot) => Some(slot),
+        IndexPlacement::Hash(_) => None,
+    });
+    let homes = catalog.tables().filter_map(|table| table.home).chain(of_indexes).chain([HOME_SLOT]).collect();
+    Ok(slots::propose(&groups, &homes, &sets).await)
+}
+
+/// The proposals, with those of each group together.
+pub(crate) async fn advise(
+    database: &dyn Database,
+    catalog: &Catalog,
+    coordination: &Coordination,
+    constraints: &Constraints<'_>,
+) -> Result<Vec<PlacementAdvice>, Error> {
+    let sampled = sampled_groups(database, catalog, coordination, constraints, ACCESSES_MAX).await?;
+    let Some((sets, groups)) = sampled else { return Ok(Vec::new()) };
     let proposals = search::propose(&groups, &sets).await;
     let present = Vec::from_iter(groups.iter().map(Group::present));
     let shares = [&present, &proposals].map(|layouts| cost::shares(&groups, layouts, &sets));
@@ -105,14 +139,14 @@ pub(crate) async fn advise(
     Ok(advice)
 }
 
-/// Leaves out the tables that no longer store rows, and thins the traces of many gateways to those of one.
-fn usable(mut traces: Vec<Trace>, catalog: &Catalog) -> Vec<Trace> {
+/// Leaves out the tables that no longer store rows, and thins the traces to about `accesses_max` accesses.
+fn usable(mut traces: Vec<Trace>, catalog: &Catalog, accesses_max: usize) -> Vec<Trace> {
     let stores_rows = |id| catalog.table_by_id(id).is_some_and(|it| it.has_storage() && !it.is_partitioned());
     traces.iter_mut().for_each(|trace| trace.accesses.retain(|access| stores_rows(access.table)));
     traces.retain(|trace| !trace.accesses.is_empty());
     // The advice must not depend on the order in which the gateways have responded.
     traces.sort_by(|a, b| a.accesses.cmp(&b.accesses));
-    let step = traces.iter().map(|trace| trace.accesses.len()).sum::<usize>().div_ceil(ACCESSES_MAX);
+    let step = traces.iter().map(|trace| trace.accesses.len()).sum::<usize>().div_ceil(accesses_max);
     traces.into_iter().step_by(step.max(1)).collect()
 }
 

@@ -68,6 +68,7 @@ struct State {
     roles: Arc<Roles>,
     feature_level: u32,
     has_auto_placement: bool,
+    replica_sets: usize,
     collation: Option<Arc<str>>,
     stemmers: crate::databases::Stemmers,
     ddl_fault: Option<DdlFault>,
@@ -127,6 +128,7 @@ impl MemoryDatabase {
             roles: Arc::default(),
             feature_level: u32::MAX,
             has_auto_placement: false,
+            replica_sets: 1,
             collation: None,
             stemmers: crate::databases::Stemmers::default(),
             ddl_fault: None,
@@ -261,6 +263,11 @@ impl Database for MemoryDatabase {
 
     fn stemmers(&self) -> crate::databases::Stemmers {
         lock(&self.state).stemmers
+    }
+
+    fn slot_owners(&self) -> Vec<usize> {
+        let sets = lock(&self.state).replica_sets;
+        (0..usize::from(crate::key::SLOTS)).map(|slot| slot % sets).collect()
     }
 
     fn has_auto_placement(&self) -> bool {

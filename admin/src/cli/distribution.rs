@@ -2,11 +2,11 @@
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, Error, FromArgMatches};
-use quorate_proto::admin::Departure;
+use quorate_proto::admin::{Departure, SlotMove};
 
 /// What `dbDistribute` is told.
 #[derive(Clone, Debug, Args)]
-#[command(group(ArgGroup::new("action")), group(ArgGroup::new("marks").multiple(true).args(["add", "remove", "evict", "replica_sets", "balance"])))]
+#[command(group(ArgGroup::new("action")), group(ArgGroup::new("marks").multiple(true).args(["add", "remove", "evict", "replica_sets", "balance", "slots"])))]
 pub struct DistributeArgs {
     /// Name of the database.
     pub database: String,
@@ -29,6 +29,9 @@ pub struct DistributeArgs {
     /// Choose the number of replica sets from the database's size and current load.
     #[arg(long)]
     pub balance: bool,
+    /// Move each slot to the replica set with number N, as `dbAdvise` proposes.
+    #[arg(long, value_name = "SLOT=N,…", value_delimiter = ',', value_parser = slot_move)]
+    pub slots: Vec<SlotMove>,
     /// Apply all pending changes.
     #[arg(long, group = "action")]
     pub apply: bool,
@@ -56,6 +59,12 @@ pub struct DistributeArgs {
     /// How to go about it.
     #[command(flatten)]
     pub manner: Manner,
+}
+
+fn slot_move(text: &str) -> Result<SlotMove, &'static str> {
+    let numbers = text.split_once('=').and_then(|(slot, set)| Some((slot.parse().ok()?, set.parse().ok()?)));
+    let (slot, replica_set) = numbers.ok_or("expected a slot and the number of a replica set, as in 17=3")?;
+    Ok(SlotMove { slot, replica_set })
 }
 
 /// Whether a change of replica sets asks before it gives rows up, and how long it is waited for.
@@ -169,9 +178,14 @@ mod tests {
         let pairs: Vec<_> = args.departures.evict.iter().chain(&args.departures.remove).collect();
         let pairs: Vec<_> = pairs.iter().map(|one| (one.instance.as_str(), one.replacement.as_deref())).collect();
         assert_eq!(pairs, [("a", None), ("d", Some("e")), ("b", Some("c"))]);
-        for wrong in
-            ["--replace-with a --evict b", "--evict a --replace-with b --replace-with c", "--only 1", "--add a --reset"]
-        {
+        for wrong in [
+            "--replace-with a --evict b",
+            "--evict a --replace-with b --replace-with c",
+            "--only 1",
+            "--add a --reset",
+            "--slots 1=2,3",
+            "--slots 1=2 --reset",
+        ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

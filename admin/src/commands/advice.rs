@@ -2,10 +2,11 @@
 
 use quorate_proto::admin as pb;
 
+use super::distribution::slot_list;
 use super::{Session, VERIFY_LIMIT};
-use crate::Exit;
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
+use crate::{Exit, plain};
 
 impl Session {
     pub(super) async fn db_advise(&self, database: &str, replica_sets: Option<u32>) -> Result<Exit, Failure> {
@@ -17,18 +18,33 @@ impl Session {
 }
 
 fn screen(reply: &pb::DbAdviseReply) -> String {
-    if reply.groups.is_empty() {
+    if reply.groups.is_empty() && reply.slots.is_none() {
         return format!(
             "No change is proposed for database {}\n  \
              Advice needs feature level 4, several replica sets, and 100 transactions in the last hour\n",
             reply.database
         );
     }
-    Vec::from_iter((1..).zip(&reply.groups).map(|(ordinal, it)| group(ordinal, it))).join("\n")
+    let groups = (1..).zip(&reply.groups).map(|(ordinal, it)| group(ordinal, it));
+    Vec::from_iter(groups.chain(reply.slots.iter().map(|it| slots(&reply.database, it)))).join("\n")
+}
+
+fn percent(fraction: f64) -> String {
+    format!("{:.0} %", 100.0 * fraction)
+}
+
+fn slots(database: &str, advice: &pb::SlotAdvice) -> String {
+    format!(
+        "With the tables as they are, the busiest replica set has {} of the work. To lower that to {}:\n  \
+         quorate-admin dbDistribute {} -slots {} -apply\n",
+        percent(advice.busiest_set_now),
+        percent(advice.busiest_set_after),
+        plain::text(database),
+        slot_list(&advice.moves)
+    )
 }
 
 fn group(ordinal: u32, group: &pb::PlacementGroup) -> String {
-    let percent = |fraction: f64| format!("{:.0} %", 100.0 * fraction);
     let row = |(when, cost): (&str, Option<pb::PredictedCost>)| {
         let pb::PredictedCost { requests, two_phase, busiest_set } = cost.unwrap_or_default();
         vec![when.to_owned(), format!("{requests:.1}"), percent(two_phase), percent(busiest_set)]

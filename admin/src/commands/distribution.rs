@@ -38,6 +38,7 @@ impl Session {
             action: args.action().to_owned(),
             bandwidth: args.bandwidth,
             confirmed: Vec::new(),
+            slots: args.slots.clone(),
         };
         let ask = async |confirmed| {
             let request = pb::DbDistributeRequest { confirmed, ..request.clone() };
@@ -48,6 +49,10 @@ impl Session {
             return self.dry_run(&ask(Vec::new()).await?);
         }
         let reply = self.confirmed(ask, args.manner).await?;
+        if !args.slots.is_empty() && reply.goal == 0 && reply.messages.is_empty() && reply.slots.is_empty() {
+            let hint = "Upgrade all instances, and then run: quorate-admin gridUpgrade -finalize".to_owned();
+            return Err(refused("The active management instance is too old to move single slots", hint));
+        }
         if args.apply && reply.goal == 0 && reply.messages.is_empty() {
             self.print(&reply, || "The distribution map already matches the request\n".to_owned())?;
             return Ok(Exit::Done);
@@ -187,6 +192,11 @@ impl Session {
     }
 }
 
+/// The value of `-slots` for these moves.
+pub(super) fn slot_list(moves: &[pb::SlotMove]) -> String {
+    Vec::from_iter(moves.iter().map(|it| format!("{}={}", it.slot, it.replica_set))).join(",")
+}
+
 fn lines(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
@@ -212,6 +222,9 @@ fn list(reply: &pb::DbDistributeReply) -> String {
     let mut screen = format!("Distribution map version {}\n{}", reply.version, table::render(&columns, &rows));
     if let Some(sets) = reply.replica_sets {
         screen += &format!("Pending: {sets} replica sets\n");
+    }
+    if !reply.slots.is_empty() {
+        screen += &format!("Pending: -slots {}\n", slot_list(&reply.slots));
     }
     if reply.goal != 0 {
         screen += &format!("Changing to version {}, {}\n", reply.goal, progress(reply));
@@ -260,7 +273,8 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
                 (false, rows) if lost.home_slot.is_some() => format!("all {rows}"),
                 (true, 0) => "unknown, possibly all".to_owned(),
                 (true, rows) => format!("more than {rows}"),
-                (false, 0) => "none".to_owned(),
+                // An older manager reports an estimate of 0 in the same way as a count.
+                (false, 0) => "few or none".to_owned(),
                 (false, rows) => format!("about {rows}"),
             };
             vec![lost.table.clone(), rows, lost.referenced_by.join(", ")]

@@ -330,8 +330,8 @@ impl Port for Group {
         Ok(sets.collect())
     }
 
-    async fn advise(&self, _: &Database, _: Option<std::num::NonZeroU16>) -> Result<Vec<pb::PlacementGroup>, String> {
-        Ok(Vec::new())
+    async fn advise(&self, _: &Database, _: Option<std::num::NonZeroU16>) -> Result<pb::DbAdviseReply, String> {
+        Ok(pb::DbAdviseReply::default())
     }
 
     async fn verify_indexes(&self, _database: &Database) -> Result<Vec<pb::IndexVerification>, String> {

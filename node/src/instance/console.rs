@@ -184,8 +184,9 @@ impl Console {
         };
         let open = model.databases.values().filter(|it| it.target == Target::Open && !it.is_hidden());
         let advice = open.map(async |database| {
-            let groups = tokio::time::timeout(ADVICE_MAX, self.port.advise(database, None)).await;
-            json!({ "name": database.name, "groups": groups.ok().and_then(Result::ok) })
+            let advice = tokio::time::timeout(ADVICE_MAX, self.port.advise(database, None)).await;
+            let (groups, slots) = advice.ok().and_then(Result::ok).map(|it| (it.groups, it.slots)).unzip();
+            json!({ "name": database.name, "groups": groups, "slots": slots })
         });
         json!({ "as_of_ms": now_ms(), "databases": join_all(advice).await })
     }

@@ -102,7 +102,8 @@ impl Observed {
     /// The clients of a database whose tables are at home are served fastest by the leader of that replica set.
     pub(super) fn why_not_leading(&self, database: &str) -> Option<String> {
         let leads = self.databases.find(database).is_some_and(|database| database.leads_home());
-        self.why_not_serving().or_else(|| (!leads).then(|| "it leads the home of no database of this name".to_owned()))
+        self.why_not_serving()
+            .or_else(|| (!leads).then(|| "it does not lead slot 0 of a database with this name".to_owned()))
     }
 
     /// Ready is an instance that is serving, is not being rebuilt, and whose elements of loaded databases have caught

@@ -259,7 +259,7 @@ impl Port for OperatorPort {
         Ok(reports.into_iter().map(told).collect())
     }
 
-    async fn advise(&self, database: &Database, sets: Option<NonZeroU16>) -> Result<Vec<pb::PlacementGroup>, String> {
+    async fn advise(&self, database: &Database, sets: Option<NonZeroU16>) -> Result<pb::DbAdviseReply, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
         known.placement_advice(sets).await.map_err(|error| error.message.clone())
     }

@@ -7,7 +7,7 @@
 use super::groups::{Assignment, Group, Layout, is_member, is_write, part_slot};
 use crate::catalog::{Index, IndexPlacement, Table};
 use crate::statistics::advice::PredictedCost;
-use crate::statistics::traces::{AccessKind, TracedAccess};
+use crate::statistics::traces::{AccessKind, KEY_COLUMNS_MAX, TracedAccess};
 
 /// The work in each set of a read that asks all of them, with its global read snapshot.
 const FAN_OUT_WORK: f64 = 2.0;
@@ -136,6 +136,18 @@ fn global_indexes(table: &Table, layout: &Layout) -> usize {
     table.indexes.iter().filter(|index| !is_member(index)).filter(is_global).count()
 }
 
+/// The slot of an access, if its trace shows that. The hash of several columns does not follow from theirs.
+pub(super) fn slot_of(access: &TracedAccess, layout: &Layout) -> Option<u16> {
+    match layout {
+        Layout::Home(slot) => Some(*slot),
+        Layout::Hash(parts) => match parts[..] {
+            [part] if part < KEY_COLUMNS_MAX => part_slot(access, part),
+            _ => None,
+        },
+        Layout::RowId | Layout::Duplicate => None,
+    }
+}
+
 /// The one set of an access, if its key decides that.
 fn set_of(access: &TracedAccess, layout: &Layout, sets: &ReplicaSets) -> Option<usize> {
     match layout {
@@ -257,6 +269,11 @@ fn of_traces(group: &Group, traces: impl Iterator<Item = usize>, layouts: &Assig
 /// The load of all of a group's traces.
 pub(super) fn of_group(group: &Group, layouts: &Assignment, sets: &ReplicaSets) -> Load {
     of_traces(group, 0..group.traces.len(), layouts, sets)
+}
+
+/// The load of one of a group's traces.
+pub(super) fn of_trace(group: &Group, at: usize, layouts: &Assignment, sets: &ReplicaSets) -> Load {
+    of_traces(group, std::iter::once(at), layouts, sets)
 }
 
 /// The load of the traces that use one member.

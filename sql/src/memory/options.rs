@@ -9,6 +9,11 @@ impl MemoryDatabase {
         lock(&self.state).has_auto_placement = is_auto;
     }
 
+    /// Sets the number of replica sets that the placement advisor sees, which at first is 1.
+    pub fn set_replica_sets(&self, sets: usize) {
+        lock(&self.state).replica_sets = sets;
+    }
+
     /// Sets the default collation, before the first table is created.
     pub fn set_default_collation(&self, name: &str) {
         lock(&self.state).collation = Some(name.into());

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 
 use super::Session;
-use crate::advisor::{Constraints, advise};
+use crate::advisor::{Constraints, advise, advise_slots};
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
 use crate::exec::statement::present_catalog;
 use crate::settings::Settings;
-use crate::statistics::advice::PlacementAdvice;
+use crate::statistics::advice::{PlacementAdvice, SlotAdvice};
 use crate::table_statistics::TableStatistics;
 
 /// A table is not moved again for this long, so that a changing workload cannot keep it moving.
@@ -95,6 +95,17 @@ impl Session {
     /// The errors of the transactions that it runs.
     pub fn placement_advice(&mut self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<Vec<PlacementAdvice>, Error>> {
         Box::pin(async move { self.advise(&Constraints { sets, ..Constraints::NONE }).await })
+    }
+
+    /// The slot moves that the sampled transactions suggest.
+    ///
+    /// # Errors
+    /// The errors of the transactions that it runs.
+    pub fn slot_advice(&mut self) -> BoxFuture<'_, Result<Option<SlotAdvice>, Error>> {
+        Box::pin(async move {
+            let catalog = present_catalog(&*self.database).await?;
+            advise_slots(&*self.database, &catalog, &self.remembered.coordination).await
+        })
     }
 
     async fn advise(&mut self, constraints: &Constraints<'_>) -> Result<Vec<PlacementAdvice>, Error> {

@@ -145,4 +145,6 @@ features! {
     SharedHeartbeats = 4,
     /// The leaders of replica sets upload their own backup chunks.
     ReplicaUploads = 4,
+    /// `dbDistribute -slots`.
+    SlotMoves = 4,
 }

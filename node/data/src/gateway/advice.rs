@@ -13,7 +13,7 @@ use quorate_proto::admin as pb;
 use quorate_sql::catalog::HOME_SLOT;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::PlacementReviews;
-use quorate_sql::statistics::advice::{PlacementAdvice, PredictedCost};
+use quorate_sql::statistics::advice::{PlacementAdvice, PredictedCost, SlotAdvice};
 
 use crate::database::state::{Access, DatabaseState};
 use crate::sql::database::{Database, own_session};
@@ -38,17 +38,35 @@ fn group_message(advice: &[PlacementAdvice]) -> pb::PlacementGroup {
     }
 }
 
+/// `None` if the replica sets have changed since the advice was computed.
+fn slots_message(advice: &SlotAdvice, database: &DatabaseState) -> Option<pb::SlotAdvice> {
+    let known = database.known();
+    let moves = advice.moves.iter().map(|(slot, ordinal)| {
+        let replica_set = database.router.number_of(known.sets.get(*ordinal)?.0)?;
+        Some(pb::SlotMove { slot: (*slot).into(), replica_set })
+    });
+    let SlotAdvice { busiest_set_now, busiest_set_after, .. } = *advice;
+    Some(pb::SlotAdvice { moves: moves.collect::<Option<_>>()?, busiest_set_now, busiest_set_after })
+}
+
 impl Database {
     /// Whether this instance leads the replica set of the home slot.
     pub fn leads_home(&self) -> bool {
         leads_home(&self.inner)
     }
 
-    /// The proposed changes of placement, for the database's replica sets or for this number of them.
-    pub fn placement_advice(&self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<Vec<pb::PlacementGroup>, Error>> {
+    /// The proposed changes of placement, for the database's replica sets or for this number of them. Slot moves are
+    /// proposed only for the former. The reply lacks its name and time.
+    pub fn placement_advice(&self, sets: Option<NonZeroU16>) -> BoxFuture<'_, Result<pb::DbAdviseReply, Error>> {
         Box::pin(async move {
-            let advice = own_session(&self.inner, Access::Open)?.placement_advice(sets).await?;
-            Ok(advice.chunk_by(|a, b| a.group == b.group).map(group_message).collect())
+            let mut session = own_session(&self.inner, Access::Open)?;
+            let advice = session.placement_advice(sets).await?;
+            let slots = if sets.is_none() { session.slot_advice().await? } else { None };
+            Ok(pb::DbAdviseReply {
+                groups: advice.chunk_by(|a, b| a.group == b.group).map(group_message).collect(),
+                slots: slots.and_then(|slots| slots_message(&slots, &self.inner)),
+                ..pb::DbAdviseReply::default()
+            })
         })
     }
 }
@@ -69,7 +87,7 @@ pub(crate) async fn keep_placing(database: Arc<DatabaseState>) {
         if !is_in_charge {
             reviews.interrupt();
         } else if let Err(error) = review(&database, &mut reviews).await {
-            tracing::info!(database = database.name, error = ?error.message, "automatic table moves were interrupted");
+            tracing::info!(database = database.name, error = ?error.message, detail = ?error.detail, "automatic table moves were interrupted");
         }
     }
 }

@@ -17,7 +17,7 @@ use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetRe
 use quorate_txn::distribution::{
     Breaks, CatalogRows, Extent, Goal, Map, Mover, Overseer, Renewal, Schema, Slot, SlotOf,
 };
-use quorate_txn::protocol::SetId;
+use quorate_txn::protocol::{BACKGROUND_AGE, SetId};
 use tokio::time::Instant;
 
 use crate::database::state::Access;
@@ -90,7 +90,8 @@ impl Schema for Database {
         if self.inner.feature_level() < Feature::TableLocks.level() {
             return Box::new(());
         }
-        let mut holder = TableHolder::new(self.inner.clone(), coordinator.begin(Options::default()).id(), u64::MAX);
+        let mut holder =
+            TableHolder::new(self.inner.clone(), coordinator.begin(Options::default()).id(), BACKGROUND_AGE);
         let losses = coordinator.successions().len();
         let loss = async {
             while coordinator.successions().len() == losses {

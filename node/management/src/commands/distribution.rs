@@ -81,6 +81,9 @@ pub enum DistributionError {
     /// Nobody can be asked for the stored map.
     #[error("Could not connect to data instance to retrieve partition table version")]
     NoDataInstance,
+    /// The reason why `-slots` is refused.
+    #[error("Cannot move the slots: {0}")]
+    SlotMove(String),
 }
 
 impl DistributionError {
@@ -99,6 +102,7 @@ impl DistributionError {
             Self::Final(_) => 54,
             Self::Seed(..) => 55,
             Self::Repeated(_) => 56,
+            Self::SlotMove(_) => 68,
             // This error is printed without a number.
             Self::NoDataInstance => 0,
         }
@@ -139,6 +143,11 @@ impl DistributionError {
                 "Replica sets are renumbered when one is removed. If you mean the current sets, first run: \
                  quorate-admin dbDistribute {name} -reset"
             ),
+            Self::SlotMove(_) => {
+                "Show the map and its pending changes with dbDistribute -list, and discard those with \
+                 -reset"
+                    .to_owned()
+            }
             Self::Final(name) => format!("Check its progress: quorate-admin dbDistribute {name} -list"),
             Self::NoDataInstance => "Start the data instances; the distribution then continues \
                  automatically"

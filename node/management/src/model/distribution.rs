@@ -24,6 +24,9 @@ pub struct PendingChanges {
     pub only: BTreeSet<SetId>,
     /// So many sets, wherever there is room.
     pub sets: Option<u32>,
+    /// The new replica sets of single slots.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub slots: BTreeMap<u32, SetId>,
 }
 
 /// Sets that an operator has made go, in the words of the command. The same words may mean other sets afterwards, since
@@ -73,7 +76,7 @@ pub struct Goal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
-    /// Another number of sets. The files of those that go are destroyed.
+    /// Another number of sets, or other owners for some slots. The files of the sets that go are destroyed.
     Resize,
     /// Sets go that the operator has named. Their files stay until `dbDestroy -instance`.
     Remove,

@@ -494,8 +494,8 @@ impl<P: Port> pb::Admin for AdminService<P> {
         let sets = replica_sets.and_then(|sets| std::num::NonZeroU16::new(sets.try_into().ok()?));
         let here = || async {
             let model = self.port.read().await?;
-            let groups = self.port.advise(loaded(&model, &name)?, sets).await.map_err(PortError::Failed)?;
-            Ok(pb::DbAdviseReply { database: name.clone(), as_of_ms: self.port.now_ms(), groups })
+            let advice = self.port.advise(loaded(&model, &name)?, sets).await.map_err(PortError::Failed)?;
+            Ok(pb::DbAdviseReply { database: name.clone(), as_of_ms: self.port.now_ms(), ..advice })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_advise(request).await };
         self.inquire(&request, here, there).await

@@ -152,6 +152,7 @@ impl<P: Port> AdminService<P> {
             version: database.map.version,
             map: entries(model, database),
             replica_sets: distribution.marks.sets,
+            slots: pending_slots(database),
             goal: distribution.goal.as_ref().map_or(0, |goal| goal.version),
             state,
             rows_done: progress.rows_done,
@@ -200,7 +201,15 @@ fn edit(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> R
         marks.only.insert(database.numbered(*number)?.id);
     }
     marks.sets = wish.replica_sets.or(marks.sets);
+    for it in &wish.slots {
+        marks.slots.insert(it.slot, database.numbered(it.replica_set)?.id);
+    }
     Ok(marks)
+}
+
+fn pending_slots(database: &Database) -> Vec<pb::SlotMove> {
+    let slots = database.distribution.marks.slots.iter();
+    slots.map(|(slot, set)| pb::SlotMove { slot: *slot, replica_set: database.number_of(*set).unwrap_or(0) }).collect()
 }
 
 fn departures(model: &Model, named: &[pb::Departure]) -> Result<Departures, Refused> {
@@ -241,7 +250,8 @@ fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &PendingChanges) -
         None => format!("Element {} removed", name(old)),
     });
     let evicted = evicted.iter().map(|old| format!("Element {} evicted", name(old)));
-    evicted.chain(removed).chain(added.map(|added| format!("Element {added} is added"))).collect()
+    let slots = (!marks.slots.is_empty()).then(|| "The slots are in their new replica sets".to_owned());
+    evicted.chain(removed).chain(added.map(|added| format!("Element {added} is added"))).chain(slots).collect()
 }
 
 fn entries(model: &Model, database: &Database) -> Vec<pb::MapEntry> {

@@ -273,7 +273,10 @@ fn gaps(
     for (id, own) in &survivor.tables {
         let newest = all.values().filter_map(|copy| copy.tables.get(id)).max_by_key(|table| table.version);
         if let Some(newest) = newest.filter(|new| new.version > own.version && new.storage_id != own.storage_id) {
-            gaps.push(format!("all its rows of table {:?}, which was rewritten or truncated later", newest.name));
+            gaps.push(format!(
+                "all its rows of table {:?}, which was rewritten, moved or truncated later",
+                newest.name
+            ));
         }
     }
     if let Some((_, newest)) = all.values().filter_map(|copy| copy.map.as_ref()).max() {
@@ -310,6 +313,18 @@ mod tests {
         assert_eq!(choose(&behind(49), false), Ok(1));
         assert!(choose(&behind(50), false).unwrap_err().contains("outcome_retention"));
         assert_eq!(choose(&behind(50), true), Ok(1));
+    }
+
+    #[test]
+    fn a_table_that_moved_after_the_survivor_fell_behind_is_named() {
+        let model = loaded(3, 3, Some(2));
+        let copy = |version, storage_id| {
+            let table = crate::service::messages::StoredTable { name: "sale".to_owned(), version, storage_id };
+            SurvivingCopy { tables: [(1000, table)].into(), ..SurvivingCopy::default() }
+        };
+        let gaps_beside = |other| gaps(&model.databases[&1], 1, &copy(1, 1000), &[(4, other)].into());
+        assert!(gaps_beside(copy(2, 1000)).is_empty(), "its move has only begun");
+        assert!(gaps_beside(copy(3, 1001))[0].starts_with("all its rows of table \"sale\""));
     }
 
     #[test]

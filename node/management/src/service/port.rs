@@ -118,12 +118,13 @@ pub trait Port: BackupPort + Send + Sync + 'static {
         database: &Database,
     ) -> impl Future<Output = Result<Vec<pb::IndexVerification>, String>> + Send;
 
-    /// The placement advisor's proposals, for the database's replica sets or for this number of them.
+    /// The placement advisor's proposals, for the database's replica sets or for this number of them. The reply lacks
+    /// its name and time.
     fn advise(
         &self,
         database: &Database,
         sets: Option<NonZeroU16>,
-    ) -> impl Future<Output = Result<Vec<pb::PlacementGroup>, String>> + Send;
+    ) -> impl Future<Output = Result<pb::DbAdviseReply, String>> + Send;
 
     /// The child rows without parents, by foreign key; they are deleted on request.
     fn orphans(

@@ -141,7 +141,12 @@ function showPlacement({ unknown, databases }) {
     return [name, both("requests", rounded), both("two_phase", percent), both("busiest_set", percent),
       changes.map(it => [command(`${it.statement};`), faint(it.reason)])];
   };
-  const rows = databases.flatMap(it => (it.groups ?? []).map(groupRow(it.name)));
+  const slotRow = ({ name, slots }) => {
+    const moves = slots.moves.map(it => `${it.slot}=${it.replica_set}`).join(",");
+    return [name, "", "", `${percent(slots.busiest_set_now)} → ${percent(slots.busiest_set_after)}`,
+      [command(`quorate-admin dbDistribute ${name} -slots ${moves} -apply`), faint("Some replica sets have more of the busy slots than others")]];
+  };
+  const rows = databases.flatMap(it => [...(it.groups ?? []).map(groupRow(it.name)), ...(it.slots ? [slotRow(it)] : [])]);
   const headings = ["Database", "#Requests", "#Two-phase", "#Busiest set", "Changes"];
   const late = databases.filter(it => !it.groups).map(it => command(`quorate-admin dbAdvise ${it.name}`));
   show("placement", table(headings, rows, "No change is proposed."),

@@ -1,5 +1,7 @@
 //! The proposals of the placement advisor, as `quorate_placement_advice` and `quorate-admin dbAdvise` show them.
 
+use std::collections::BTreeMap;
+
 /// The predicted cost of the transactions that use a group of tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct PredictedCost {
@@ -28,4 +30,14 @@ pub struct PlacementAdvice {
     pub now: PredictedCost,
     /// Its cost after all of its changes.
     pub after: PredictedCost,
+}
+
+/// Proposed moves of slots between replica sets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SlotAdvice {
+    /// For each slot, the ordinal of its new replica set.
+    pub moves: BTreeMap<u16, usize>,
+    /// The fraction of the database's work that falls on the busiest replica set.
+    pub busiest_set_now: f64,
+    pub busiest_set_after: f64,
 }

@@ -5,10 +5,11 @@
 //! do replica sets without slots leave the model. A later request is a new goal with a higher version, so nothing has
 //! to be undone.
 //!
-//! `resize` makes the goals that keep all rows, and `loss` those that give up rows.
+//! `resize` and `slots` make the goals that keep all rows, and `loss` those that give up rows.
 
 mod loss;
 mod resize;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +93,9 @@ impl Model {
                 self.evicted_by(number, marks)?;
                 marks.add.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
                 marks.sets.map_or(Ok(()), check_count)?;
+                if !marks.slots.is_empty() {
+                    self.owners_after(number, marks)?;
+                }
                 self.database_mut(number).distribution.marks = marks.clone();
                 "pending changes to its distribution map are updated".to_owned()
             }
@@ -101,9 +105,12 @@ impl Model {
                 }
                 database.distribution.marks = PendingChanges::default();
                 database.record_removal(marks);
-                let text = match marks.evict.is_empty() {
-                    true => self.resize(number, marks, at)?,
-                    false => self.evict(number, marks, at)?,
+                let text = if !marks.evict.is_empty() {
+                    self.evict(number, marks, at)?
+                } else if marks.slots.is_empty() {
+                    self.resize(number, marks, at)?
+                } else {
+                    self.move_slots(number, marks)?
                 };
                 let distribution = &mut self.database_mut(number).distribution;
                 distribution.applied = distribution.goal.as_ref().map(|_| marks.clone());
@@ -177,6 +184,15 @@ impl Model {
         format!("its distribution map has version {version}, with replica sets 1 to {}", holders.len())
     }
 
+    /// A goal needs every replica set that has slots.
+    fn require_available(&self, database: &Database) -> Result<(), DistributionError> {
+        let mut holders = database.sets.iter().zip(1..).take(database.holders().len());
+        match holders.find(|(set, _)| !self.is_available(set)) {
+            Some((_, down)) => Err(DistributionError::Unavailable(database.name.clone(), down)),
+            None => Ok(()),
+        }
+    }
+
     /// Records that a set, which has left the database's, will never answer again. Gives its elements.
     fn end_set(&mut self, number: DatabaseNumber, set: &ReplicaSet, successor: Option<SetId>) -> Vec<ElementNumber> {
         self.database_mut(number).distribution.successions.push(Succession { set: set.id, successor });
@@ -234,6 +250,12 @@ fn deal(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
     let kept: Vec<Option<SetId>> = slots.iter().map(&mut stays).collect();
     let mut free = room.into_iter().flat_map(|(set, room)| std::iter::repeat_n(set, room));
     kept.into_iter().map(|set| set.or_else(|| free.next()).expect("there is as much room as there are slots")).collect()
+}
+
+/// As [`deal`], but no slot leaves one of `sets`, even if an operator has made their shares uneven.
+fn deal_vacant(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
+    let kept = BTreeSet::from_iter(sets);
+    slots.iter().zip(deal(slots, sets)).map(|(old, new)| if kept.contains(old) { *old } else { new }).collect()
 }
 
 #[cfg(test)]

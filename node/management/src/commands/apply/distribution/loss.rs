@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_levels::Feature;
 
-use super::deal;
+use super::deal_vacant;
 use crate::commands::distribution::DistributionError;
 use crate::commands::refusal::Refused;
 use crate::model::distribution::{PendingChanges, Purpose};
@@ -30,7 +30,7 @@ impl Model {
         if marks.evict.is_empty() {
             return Ok(Vec::new());
         }
-        if !marks.add.is_empty() || !marks.remove.is_empty() || marks.sets.is_some() {
+        if !marks.add.is_empty() || !marks.remove.is_empty() || marks.sets.is_some() || !marks.slots.is_empty() {
             return Err(DistributionError::Pending(database.name.clone()).into());
         }
         let evicted = self.sets_on(database, &marks.evict.keys().copied().collect(), &marks.only)?;
@@ -165,7 +165,7 @@ impl Model {
     /// Gives the slots without a set to the others, and has sets that are short of copies get them as instances allow.
     fn recover(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
-        database.map.slots = deal(&database.map.slots, &database.holders());
+        database.map.slots = deal_vacant(&database.map.slots, &database.holders());
         database.abandon_goal();
         database.set_goal(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
         // There is no epoch to go back to with these sets. The sequence is that of this change already.

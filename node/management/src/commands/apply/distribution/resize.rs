@@ -51,13 +51,9 @@ impl Model {
         if sets == before && replace.is_empty() {
             return Ok("its distribution map stays as it is".to_owned());
         }
-        if let Some((_, down)) =
-            database.sets.iter().zip(1..).take(before.len()).find(|(set, _)| !self.is_available(set))
-        {
-            return Err(DistributionError::Unavailable(database.name.clone(), down).into());
-        }
+        self.require_available(database)?;
         let purpose = if removed.is_empty() { Purpose::Resize } else { Purpose::Remove };
-        let slots = deal(&database.map.slots, &sets);
+        let slots = if sets == before { database.map.slots.clone() } else { deal(&database.map.slots, &sets) };
         self.database_mut(number).set_goal(slots, purpose, replace);
         Ok(format!("its rows are distributed over {} replica sets instead of {}", sets.len(), before.len()))
     }

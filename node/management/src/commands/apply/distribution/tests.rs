@@ -274,3 +274,42 @@ fn an_eviction_is_recorded_and_warned_of_until_no_orphans_are_left() {
     change(&mut model, Change::Orphans(0)).unwrap();
     assert!(warnings(&model).is_empty());
 }
+
+#[test]
+fn single_slots_move_alone_and_leave_no_set_empty() {
+    let slots =
+        |moves: &[(u32, SetId)]| PendingChanges { slots: moves.iter().copied().collect(), ..Default::default() };
+    assert!(apply(&mut loaded(3, 3, 3), slots(&[(0, 2)])).is_err(), "older binaries would ignore them");
+
+    let mut model = Model { level: Feature::SlotMoves.level(), ..loaded(3, 3, 3) };
+    let mut wanted = demo(&model).map.slots.clone();
+    let all_of_first = Vec::from_iter((0..).zip(&wanted).filter(|(_, set)| **set == 1).map(|(slot, _)| (slot, 2)));
+    let with_resize = PendingChanges { sets: Some(4), ..slots(&[(0, 2)]) };
+    for wrong in [slots(&[(4096, 1)]), slots(&[(0, 9)]), slots(&all_of_first), with_resize] {
+        assert_eq!(change(&mut model, Change::Mark(wrong.clone())).map(drop), Err(68));
+        assert_eq!(apply(&mut model, wrong), Err(68));
+    }
+    apply(&mut model, slots(&[(0, wanted[0])])).unwrap();
+    assert_eq!(demo(&model).distribution.goal, None);
+
+    apply(&mut model, slots(&[(0, wanted[1]), (1, wanted[0])])).unwrap();
+    carry_out(&mut model);
+    wanted.swap(0, 1);
+    assert_eq!((&demo(&model).map.slots, demo(&model).holders()), (&wanted, vec![1, 2, 3]));
+}
+
+#[test]
+fn moved_slots_stay_through_a_replacement_and_an_eviction() {
+    let mut model = Model { level: Feature::SlotMoves.level(), ..loaded(4, 1, 3) };
+    apply(&mut model, PendingChanges { slots: (0..3000).map(|slot| (slot, 1)).collect(), ..Default::default() })
+        .unwrap();
+    carry_out(&mut model);
+    let before = demo(&model).map.slots.clone();
+    let goal = |marks| {
+        let mut model = model.clone();
+        apply(&mut model, marks).unwrap();
+        demo(&model).distribution.goal.clone().unwrap().slots
+    };
+    assert_eq!(goal(PendingChanges { remove: [(3, Some(4))].into(), ..Default::default() }), before);
+    assert!(goal(evict(&[3])).iter().zip(&before).all(|(new, old)| (new == old) == (*old != 3)));
+}
