@@ -4,12 +4,13 @@
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::executor::block_on;
 use futures::future::{BoxFuture, pending};
 use quorate_sql::memory::MemoryDatabase;
-use quorate_sql::session::{Environment, Execution, Session, Timer};
+use quorate_sql::scratch::Scratch;
+use quorate_sql::session::{Environment, Execution, PlacementReviews, Session, Timer};
 use quorate_sql::statistics::advice::PlacementAdvice;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -31,14 +32,18 @@ impl Client {
     fn new(has_auto_placement: bool, schema: &str) -> Client {
         let database = MemoryDatabase::new();
         database.set_auto_placement(has_auto_placement);
+        Client::of(Arc::new(database), 1, Arc::default(), schema)
+    }
+
+    fn of(database: Arc<MemoryDatabase>, process_id: i32, scratch: Arc<Scratch>, schema: &str) -> Client {
         let environment = Environment {
             timer: Arc::new(NoTime),
-            process_id: 1,
+            process_id,
             startup_parameters: vec![("default_transaction_isolation".into(), "read committed".into())],
             work_memory: 64 << 20,
-            scratch: Arc::default(),
+            scratch,
         };
-        let mut client = Client(Session::new(Arc::new(database), "ann".into(), "test".into(), environment).unwrap());
+        let mut client = Client(Session::new(database, "ann".into(), "test".into(), environment).unwrap());
         client.run(schema);
         client.run("ANALYZE");
         client.run("SELECT pg_stat_statements_reset()");
@@ -215,4 +220,38 @@ fn a_table_that_is_used_by_key_or_scanned_stays_hashed() {
         _ => format!("UPDATE kv SET n = n + 1 WHERE id = {}", rng.random_range(1..=100)),
     });
     assert_eq!(clauses(&client.advice(3)), [""; 0]);
+}
+
+#[test]
+fn an_automatic_move_needs_disk_space_and_is_not_taken_back_for_a_day() {
+    let (database, folder) = (Arc::new(MemoryDatabase::new()), tempfile::tempdir().unwrap());
+    database.set_auto_placement(true);
+    database.set_replica_sets(6);
+    let scratch = Scratch::new(folder.path().to_owned(), 0);
+    let schema = "CREATE TABLE kv (id int PRIMARY KEY, n int); CREATE INDEX ON kv (n);
+        INSERT INTO kv SELECT i, i FROM generate_series(1, 900) i;
+        ALTER DATABASE test SET quorate.placement_moves_period = 1;
+        ALTER DATABASE test SET quorate.placement_moves_rate = 1";
+    let mut client = Client::of(database.clone(), 1, Arc::default(), schema);
+    // The advisor's own session has no process id.
+    let (Client(mut advisor), mut reviews) =
+        (Client::of(database, 0, scratch.clone(), ""), PlacementReviews::default());
+    let mut moves_at = |hours: u64, column: &str| {
+        client.run("SELECT pg_stat_statements_reset()");
+        reviews.interrupt();
+        let (start, mut due) = (Instant::now() + Duration::from_hours(hours), Vec::new());
+        for seconds in 0..4 {
+            client
+                .work(TRANSACTIONS, |_, rng| format!("SELECT * FROM kv WHERE {column} = {}", rng.random_range(1..900)));
+            due = block_on(advisor.review_placement(&mut reviews, start + Duration::from_secs(seconds))).unwrap();
+        }
+        due.iter().for_each(|it| assert!(block_on(advisor.follow_advice(it, &mut reviews)).unwrap()));
+        clauses(&due).join("; ")
+    };
+    scratch.limit_spill(20_000);
+    assert_eq!(moves_at(0, "id"), "");
+    scratch.limit_spill(1 << 20);
+    assert_eq!(moves_at(0, "id"), "kv DISTRIBUTE BY HASH (id)");
+    assert_eq!(moves_at(23, "n"), "");
+    assert_eq!(moves_at(25, "n"), "kv DISTRIBUTE BY HOME (0)");
 }

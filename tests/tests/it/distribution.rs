@@ -30,7 +30,7 @@ pub(super) async fn refused(grid: &Grid, line: &str, saying: &str) {
 }
 
 /// The rows that each set owns of a table, as an eviction would count them.
-async fn stored(grid: &Grid, table: &str) -> Vec<u64> {
+pub(super) async fn stored(grid: &Grid, table: &str) -> Vec<u64> {
     let (mut rows, entries) = (Vec::new(), map(grid, "it is at rest", |reply| reply.goal == 0).await.map);
     for set in entries.iter().map(|entry| entry.replica_set).filter(|set| *set > 0).collect::<BTreeSet<_>>() {
         let copies = entries.iter().filter(|entry| entry.replica_set == set);

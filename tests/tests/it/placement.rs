@@ -4,13 +4,14 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use futures::SinkExt as _;
 use futures::future::join_all;
 use quorate_proto::admin::DbDistributeReply;
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Gateways, Session};
 use quorate_tests::wait::{Stalls, eventually};
 
-use crate::distribution::{ALL_KINDS, contents};
+use crate::distribution::{ALL_KINDS, contents, refused, stored};
 use crate::losses::last_resort;
 use crate::probes::{get, get_from_host};
 
@@ -271,6 +272,115 @@ async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_o
     grid.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn advised_slot_moves_part_tenants_that_share_a_replica_set() {
+    let mut grid =
+        Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
+            .await;
+    let address = format!("127.0.0.1:{}", grid.port());
+    grid.reconfigure(1, "http_listen", &address).await;
+    grid.settled().await;
+    let mut sessions = [grid.session(1), grid.session(2)];
+    let schema = "CREATE TABLE note (tenant int, id int, PRIMARY KEY (tenant, id)) DISTRIBUTE BY HASH (tenant)";
+    sessions[0].batch(schema).await.unwrap();
+    refused(&grid, "dbDistribute demo -slots 4096=1 -apply", "there is no slot 4096").await;
+    refused(&grid, "dbDistribute demo -slots 1=3 -apply", "has no replica set 3").await;
+    let crowded = Vec::from_iter((2..4096).map(|slot| format!("{slot}=1"))).join(",");
+    assert!(
+        grid.admin().must(&format!("dbDistribute demo -slots {crowded}")).await.contains("Pending: -slots 2=1,3=1")
+    );
+    grid.admin().must("dbDistribute demo -apply").await;
+    for id in 0..240 {
+        sessions[id / 120].batch(&format!("INSERT INTO note VALUES ({}, {id})", id % 4)).await.unwrap();
+    }
+    assert_eq!(stored(&grid, "note").await, [240, 0]);
+
+    let advice = grid.admin().must("dbAdvise demo").await;
+    assert!(advice.contains("has 100 % of the work. To lower that to 50 %"), "{advice}");
+    let console = get_from_host("localhost", &address, "/console/placement").await.unwrap().1;
+    assert!(console.contains(r#""replica_set":2"#), "{console}");
+    grid.admin().must(advice.rsplit_once("quorate-admin ").unwrap().1.trim()).await;
+    assert_eq!(stored(&grid, "note").await, [120, 120]);
+    for tenant in 0..4 {
+        let count = format!("SELECT count(*) FROM note WHERE tenant = {tenant}");
+        assert_eq!(sessions[tenant % 2].number(&count).await.unwrap(), 60);
+    }
+    let advice = grid.admin().must("dbAdvise demo").await;
+    assert!(!advice.contains("-slots"), "{advice}");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_move_shows_progress_fires_no_trigger_and_outlasts_a_slot_move_and_a_backup() {
+    let grid = with_homes(Options { managers: Some(1), k: 1, ..Options::default() }).await;
+    let (mut admin, mut mover, mut brake) = (grid.session(1), grid.session(2), grid.session(3));
+    let more = "INSERT INTO parent (id, kind) SELECT generate_series(301, 6000), 0;
+        INSERT INTO heap SELECT generate_series(301, 3000);
+        CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
+        CREATE TRIGGER refuse BEFORE INSERT OR UPDATE OR DELETE ON parent FOR EACH ROW EXECUTE FUNCTION refuse()";
+    admin.batch(more).await.unwrap();
+    let (before, backups) = (contents(&grid).await, tempfile::tempdir().unwrap());
+    let location = backups.path().display();
+
+    // A serializable block takes no table lock, so the move begins, and its backfill stops at this row.
+    brake.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM parent WHERE id = 5999 FOR UPDATE").await.unwrap();
+    let meanwhile = async {
+        becomes(&grid, "SELECT count(*) FROM pg_stat_progress_create_index WHERE tuples_done > 0", "1").await;
+        grid.admin().must(&format!("dbBackup demo -to {location}")).await;
+        grid.admin().must("dbDistribute demo --replica-sets 2 -apply").await;
+        assert_eq!(contents(&grid).await, before);
+        brake.batch("ROLLBACK").await.unwrap();
+    };
+    tokio::join!(mover.batch("ALTER TABLE parent DISTRIBUTE BY HASH"), meanwhile).0.unwrap();
+    assert_eq!(contents(&grid).await, before);
+
+    admin.batch("ALTER TABLE heap DISTRIBUTE BY HASH").await.unwrap();
+    for (table, rows) in [("parent", 6000), ("heap", 3000)] {
+        let stored = stored(&grid, table).await;
+        assert!(stored.iter().sum::<u64>() == rows && stored.iter().all(|it| *it > rows / 3), "{table}: {stored:?}");
+    }
+
+    grid.admin().must(&format!("dbRestore demo -from {location} -as restored")).await;
+    grid.admin().must("dbOpen restored -wait").await;
+    let restored = Gateways { database: "restored".to_owned(), ..grid.gateways() };
+    let state = "SELECT concat_ws(' ', distribution, (SELECT count(*) FROM parent), \
+        (SELECT id FROM parent WHERE email = '77@x')) FROM quorate_tables WHERE tablename = 'parent'";
+    eventually("the restored database completes the move", PATIENCE, async || {
+        let found = restored.only(0).value(state).await?;
+        assert!(found.ends_with(" 6000 77"), "{found}");
+        anyhow::ensure!(found.starts_with("HASH (id)"), "{found}");
+        Ok(())
+    })
+    .await;
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_to_a_duplicated_table_need_every_set_and_those_with_a_placed_index_need_its_set() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
+    let mut grid = with_homes(options).await;
+    let (home, third) = (grid.leader(1).await, grid.leader(3).await);
+    let mut session = grid.session(home);
+    let schema = "CREATE TABLE plain (id int PRIMARY KEY, n int) DISTRIBUTE BY HASH (id); CREATE INDEX ON plain (n);
+        CREATE TABLE placed (id int PRIMARY KEY, n int) DISTRIBUTE BY HASH (id); CREATE INDEX by_n ON placed (n);
+        ALTER INDEX by_n DISTRIBUTE BY HOME (2)";
+    session.batch(schema).await.unwrap();
+    grid.kill(third);
+    assert_eq!(session.number("SELECT count(*) FROM parent JOIN kind ON kind = kind.id").await.unwrap(), 300);
+    assert_eq!(session.refused("INSERT INTO kind VALUES (9, 'new')").await, "58000");
+    // Equal keys have equal slots, so both rows belong to the same running set.
+    let mut id = 0;
+    while session.batch(&format!("INSERT INTO plain VALUES ({id}, 0)")).await.is_err() {
+        id += 1;
+        assert!(id < 10);
+    }
+    assert_eq!(session.refused(&format!("INSERT INTO placed VALUES ({id}, 0)")).await, "58000");
+    grid.restart(third);
+    grid.settled().await;
+    assert_eq!(session.number("SELECT (SELECT count(*) FROM kind) + count(*) FROM placed").await.unwrap(), 5);
+    grid.finish().await;
+}
+
 /// Without a snapshot, the second count would fail with 40001.
 async fn reads_one_snapshot(grid: &Grid, gateway: usize, mode: &str, table: &str) {
     let (mut reader, count) = (grid.session(gateway), format!("SELECT count(*) FROM {table}"));
@@ -474,6 +584,11 @@ async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered
         becomes(grid, MOVES_OF_SALE, "1").await;
         admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
         becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
+        // The advisor's choice forbids no DDL.
+        admin
+            .batch("ALTER TABLE sale DROP CONSTRAINT sale_pkey; ALTER TABLE sale ALTER shop DROP NOT NULL")
+            .await
+            .unwrap();
     })
     .await;
 }
@@ -508,4 +623,57 @@ async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_com
         becomes(grid, sale, "HASH (shop) sales 20002 t").await;
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-long runs it"]
+async fn an_automatic_move_waits_for_statements_that_cannot_be_retried() {
+    for kind in ["cursor", "COPY", "procedure"] {
+        beside_busy_shops(false, async |grid, admin| {
+            let routines = "CREATE FUNCTION sell(id int) RETURNS int LANGUAGE plpgsql
+                    AS $$ BEGIN INSERT INTO sale VALUES (1, id); RETURN id; END $$;
+                CREATE FUNCTION on_import() RETURNS trigger LANGUAGE plpgsql
+                    AS $$ BEGIN PERFORM sell(NEW.id); RETURN NEW; END $$;
+                CREATE TABLE import (id int) DISTRIBUTE BY HOME (0);
+                CREATE TRIGGER on_import BEFORE INSERT ON import FOR EACH ROW EXECUTE FUNCTION on_import();
+                CREATE PROCEDURE late() LANGUAGE plpgsql AS $$ BEGIN
+                    COMMIT;
+                    BEGIN INSERT INTO pinned VALUES (-1), (-1); EXCEPTION WHEN unique_violation THEN NULL; END;
+                    PERFORM pg_advisory_xact_lock(7), sell(-30001), sell(-30002);
+                END $$;
+                CREATE FUNCTION pins() RETURNS bigint STABLE LANGUAGE plpgsql
+                    AS $$ BEGIN RETURN (SELECT count(*) FROM pinned); END $$";
+            admin.batch(routines).await.unwrap();
+            // A complete statement holds up nothing, although its block stays open.
+            let (mut client, mut idle) = (grid.session(2), grid.session(3));
+            idle.batch("BEGIN; SELECT pins(), pg_advisory_lock(7)").await.unwrap();
+            // No statement has reached `sale` by the time that the move is due.
+            let postponed = async {
+                admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+                is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+                assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME, HOME");
+                idle.batch("SELECT pg_advisory_unlock(7)").await.unwrap();
+            };
+            match kind {
+                "cursor" => {
+                    let declare = "BEGIN; DECLARE c CURSOR FOR SELECT sell(-i) FROM generate_series(30001, 30002) i";
+                    client.batch(declare).await.unwrap();
+                    postponed.await;
+                    client.batch("FETCH ALL c; COMMIT").await.unwrap();
+                }
+                "COPY" => {
+                    let copy = client.client().await.unwrap().copy_in("COPY import FROM STDIN").await.unwrap();
+                    let mut copy = std::pin::pin!(copy);
+                    postponed.await;
+                    copy.send(&b"-30001\n-30002\n"[..]).await.unwrap();
+                    copy.finish().await.unwrap();
+                }
+                _ => tokio::join!(client.batch("CALL late()"), postponed).0.unwrap(),
+            }
+            becomes(grid, PLACED, "HOME, HOME, HASH (shop), HASH (id)").await;
+            assert_eq!(admin.number("SELECT count(*) FROM sale WHERE id < -30000").await.unwrap(), 2);
+            idle.batch("COMMIT").await.unwrap();
+        })
+        .await;
+    }
 }
