@@ -36,6 +36,7 @@ def parse_arguments() -> argparse.Namespace:
         "--round-trip", action="store_true", help="dump each program's database from PostgreSQL to Quorate and back"
     )
     mode.add_argument("--update", action="store_true", help="rewrite passing.txt for the selected programs")
+    parser.add_argument("--placement", choices=("hash", "auto"), default="hash", help="of new tables (default: hash)")
     parser.add_argument("--base-port", type=int, metavar="N", help="search for free ports from here (default: random)")
     parser.add_argument("--logs", type=Path, default=CACHE / "reports/programs", help="folder for failure output")
     arguments = parser.parse_args()
@@ -106,7 +107,7 @@ def run_round_trips(arguments: argparse.Namespace, ports: Ports) -> int:
     failures = 0
     with (
         servers.postgres(ports) as postgres,
-        servers.quorate(arguments.quorate, ports, instances=3, replica_sets=3) as grid,
+        servers.quorate(arguments.quorate, ports, instances=3, replica_sets=3, placement=arguments.placement) as grid,
     ):
         for program in arguments.programs:
             log = arguments.logs / f"{program}.round-trip.log"
@@ -135,7 +136,7 @@ def main() -> int:
     with (
         servers.postgres(ports)
         if arguments.postgres
-        else servers.quorate(arguments.quorate, ports, instances=3, replica_sets=3)
+        else servers.quorate(arguments.quorate, ports, instances=3, replica_sets=3, placement=arguments.placement)
     ) as server:
         for program in arguments.programs:
             with prepare(program, server, ports) as context:

@@ -64,10 +64,14 @@ class Server(ABC):
 class Grid(Server):
     """A grid of `quorate demo`, whose output is in `log`."""
 
-    def __init__(self, admin: Path, base_port: int, replica_sets: int, log: Path) -> None:
+    def __init__(self, admin: Path, base_port: int, replica_sets: int, placement: str, log: Path) -> None:
         super().__init__(Database(base_port, "demo"))
         self._admin = [str(admin), "--at", f"{HOST}:{base_port + 10}"]
-        self._replica_sets = replica_sets
+        # A number of replica sets implies hashing, also for binaries that lack the option.
+        self._layout = [
+            f"--replica-sets={replica_sets}",
+            *([] if placement == "hash" else [f"--placement={placement}"]),
+        ]
         self._log = log
 
     def sql_port(self, instance: int) -> int:
@@ -90,7 +94,7 @@ class Grid(Server):
                 time.sleep(0.5)
 
     def _create(self, name: str) -> None:
-        self._administer("dbCreate", name, "--isolation=readCommitted", f"--replica-sets={self._replica_sets}")
+        self._administer("dbCreate", name, "--isolation=readCommitted", *self._layout)
         self._administer("dbOpen", name)
 
     def _drop(self, name: str) -> None:
@@ -112,7 +116,9 @@ class _Postgres(Server):
 
 
 @contextlib.contextmanager
-def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) -> Iterator[Grid]:
+def quorate(
+    binary: Path, ports: Ports, *, instances: int, replica_sets: int, placement: str = "hash"
+) -> Iterator[Grid]:
     """Runs `quorate demo`. Each new database gets `replica_sets` replica sets."""
     binary = binary.absolute()
     admin = binary.with_name("quorate-admin")
@@ -131,7 +137,7 @@ def quorate(binary: Path, ports: Ports, *, instances: int, replica_sets: int) ->
             ready=lambda: "ready" in log.read_text().splitlines(),
             env=client_environment(),
         ):
-            yield Grid(admin, base_port, replica_sets, log)
+            yield Grid(admin, base_port, replica_sets, placement, log)
 
 
 @contextlib.contextmanager
