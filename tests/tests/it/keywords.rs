@@ -28,7 +28,7 @@ const USES: &[(&str, &str)] = &[
     ),
     (
         "CREATE FUNCTION @(bool, int) RETURNS int RETURN 7; SELECT @(true, 1), f FROM @(true, 1) f",
-        "ceil floor json_table openjson substr",
+        "ceil floor openjson substr",
     ),
     ("DO $$ DECLARE @ int[] := '{7}'; BEGIN IF @[1] > 0 THEN @ := @ || 8; END IF; ASSERT @ = '{7,8}'; END $$", ""),
 ];
