@@ -250,7 +250,7 @@ fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &PendingChanges) -
         None => format!("Element {} removed", name(old)),
     });
     let evicted = evicted.iter().map(|old| format!("Element {} evicted", name(old)));
-    let slots = (!marks.slots.is_empty()).then(|| "The slots are in their new replica sets".to_owned());
+    let slots = (!marks.slots.is_empty()).then(|| "Slot moves accepted".to_owned());
     evicted.chain(removed).chain(added.map(|added| format!("Element {added} is added"))).chain(slots).collect()
 }
 
