@@ -4,6 +4,7 @@ import re
 import subprocess
 import time
 import urllib.request
+from collections import Counter
 from pathlib import Path
 
 from servers import Server, free_ports, run
@@ -46,6 +47,13 @@ class LocalGrid(Server):
             with opener.open(f"http://127.0.0.1:{port}/metrics", timeout=10) as response:
                 values.append(float(re.findall(rf"(?m)^{name} (\S+)", response.read().decode())[0]))
         return values
+
+    def segments(self) -> Counter[str]:
+        """The TCP segments with data that each socket between two instances has sent."""
+        ports = " or ".join(f"sport = :{port} or dport = :{port}" for port in self.peer_ports)
+        listing = run(["ss", "--tcp", "--info", "--numeric", "--oneline", "--no-header", ports])
+        found = re.findall(r"(\S+:\d+\s+\S+:\d+) .*\bdata_segs_out:(\d+)", listing)
+        return Counter({" ".join(socket.split()): int(count) for socket, count in found})
 
     def _launch(self) -> None:
         self.instances = []

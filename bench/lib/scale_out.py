@@ -11,7 +11,6 @@ Messages are the TCP segments with data between instances. The cost of the idle 
 
 import argparse
 import contextlib
-import re
 import tempfile
 import time
 from collections import Counter
@@ -24,7 +23,6 @@ from tenants import Tenants
 
 import peers
 import report
-import servers
 import tpcc_data
 import tpcc_transactions
 from local_grid import LocalGrid
@@ -99,21 +97,13 @@ def load(name: str, tenants: int, connection: Connection) -> tuple[Workload, Che
     return tpcc_transactions.workload("tpcc_", size, roams=True), check
 
 
-def segments(grid: LocalGrid) -> dict[str, int]:
-    """The segments with data that each socket between two instances has sent."""
-    ports = " or ".join(f"sport = :{port} or dport = :{port}" for port in grid.peer_ports)
-    listing = servers.run(["ss", "--tcp", "--info", "--numeric", "--oneline", "--no-header", ports])
-    found = re.findall(r"(\S+:\d+\s+\S+:\d+) .*\bdata_segs_out:(\d+)", listing)
-    return {" ".join(socket.split()): int(count) for socket, count in found}
-
-
 def usage(grid: LocalGrid, work: Callable[[], None]) -> Usage:
-    sent, cpu, start = segments(grid), grid.tree(), time.monotonic()
+    sent, cpu, start = grid.segments(), grid.tree(), time.monotonic()
     work()
     cpu_after, seconds = grid.tree(), time.monotonic() - start
     if any(pid not in cpu_after for pid in grid.roots):
         raise BenchmarkError("an instance has stopped")
-    messages = sum(count - sent.get(socket, 0) for socket, count in segments(grid).items())
+    messages = (grid.segments() - sent).total()
     return Usage([(cpu_after[pid] - cpu[pid]) / seconds for pid in grid.roots], messages / seconds)
 
 

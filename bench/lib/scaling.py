@@ -1,8 +1,8 @@
 """Measures the CPU time and the messages per transaction in grids of 3, 6 and 12 instances.
 
 Each grid has one replica set per instance, with three copies. One client at a time uses the instances in turn, so no
-two transactions share a message. Messages are the TCP segments with data that the whole machine sends, so nothing else
-may run. The client's own messages and the cost of the idle grid are subtracted.
+two transactions share a message. Messages are the TCP segments with data between instances. The cost of the idle grid
+is subtracted.
 """
 
 import argparse
@@ -12,10 +12,8 @@ import itertools
 import tempfile
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 import peers
-import servers
 from local_grid import LocalGrid
 from round_trips import PARENTS, load
 
@@ -44,18 +42,13 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def segments_sent() -> int:
-    names, values = (line.split() for line in Path("/proc/net/netstat").read_text().splitlines()[:2])
-    return int(values[names.index("TCPOrigDataSent")])
-
-
-def rates(grid: servers.Server, seconds: float, step: Callable[[], object]) -> tuple[float, float, float]:
+def rates(grid: LocalGrid, seconds: float, step: Callable[[], object]) -> tuple[float, float, float]:
     """Steps, CPU seconds and segments, each per second."""
-    steps, cpu, segments, start = 0, grid.cpu(), segments_sent(), time.monotonic()
+    steps, cpu, segments, start = 0, grid.cpu(), grid.segments(), time.monotonic()
     while (elapsed := time.monotonic() - start) < seconds:
         step()
         steps += 1
-    return steps / elapsed, (grid.cpu() - cpu) / elapsed, (segments_sent() - segments) / elapsed
+    return steps / elapsed, (grid.cpu() - cpu) / elapsed, (grid.segments() - segments).total() / elapsed
 
 
 def measure(arguments: argparse.Namespace, instances: int) -> dict[str, str]:
@@ -86,7 +79,7 @@ def measure(arguments: argparse.Namespace, instances: int) -> dict[str, str]:
             step = functools.partial(transaction, statements)
             rates(grid, arguments.seconds / 4, step)
             count, cpu, segments = rates(grid, arguments.seconds, step)
-            messages = (segments - idle_segments) / count - 2 * len(statements)
+            messages = (segments - idle_segments) / count
             column[name] = f"{(cpu - idle_cpu) / count * 1000:.2f} ms, {messages:.1f}"
         return column | {"Idle grid, per second": f"{idle_cpu * 1000:.0f} ms, {idle_segments:.0f}"}
 

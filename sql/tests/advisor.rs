@@ -155,6 +155,27 @@ fn a_schema_without_a_common_key_is_gathered_in_one_replica_set() {
 }
 
 #[test]
+fn the_forum_of_the_benchmark_stays_at_home_or_is_gathered_there() {
+    let forum = include_str!("../../bench/forum.sql").replace("* :scale", "/ 10");
+    let mut parts = forum.split("-- name: ");
+    let schema = parts.next().unwrap();
+    let mut statements = Vec::from_iter(parts.map(|part| part.split_once('\n').unwrap().1));
+    // The last two are reports, which no page runs.
+    statements.truncate(statements.len() - 2);
+    for (is_auto, sets) in [(true, 3), (true, 12), (false, 3), (false, 12)] {
+        let mut client = Client::new(is_auto, schema);
+        client.work(TRANSACTIONS, |number, rng| {
+            statements[number % statements.len()].replace("%(k)s", &rng.random_range(1..100).to_string())
+        });
+        let advice = client.follow(sets);
+        let (clauses, is_gathered) = (clauses(&advice), |it: &&str| it.ends_with("DISTRIBUTE BY HOME (0)"));
+        let gathered = clauses.iter().copied().filter(is_gathered).count();
+        assert!(if is_auto { clauses.is_empty() } else { gathered >= 3 }, "{sets}: {clauses:?}");
+        assert!(advice.iter().all(|it| it.after.requests < it.now.requests / 2.0), "{advice:?}");
+    }
+}
+
+#[test]
 fn indexes_of_a_spread_table_are_placed_from_six_sets_on_unless_they_are_skewed() {
     let advice = |owner: &str, sets| {
         let schema = format!(

@@ -11,6 +11,8 @@
 //! Queries and row changes outside blocks also run once for each of their constants, with an untyped parameter in its
 //! place. Those runs are rolled back.
 //!
+//! One test also changes the distribution of the tables between the statements.
+//!
 //! Random queries are compared besides. `QUORATE_FIRST` and `QUORATE_RUNS` set which seeds are asked, `QUORATE_SEED` one alone.
 
 use std::fmt::Write as _;
@@ -20,6 +22,9 @@ use quorate_tests::grid::{Grid, Options};
 use quorate_tests::postgres::Postgres;
 use quorate_tests::random_query::{Queries, SCHEMA};
 use quorate_tests::sql::{Failure, Session};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 
 /// What a server says to a statement.
 #[derive(Debug, PartialEq, Eq)]
@@ -156,24 +161,55 @@ fn behind_joins(statement: &str) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn answers_are_those_of_postgresql() {
-    let twice = compare_scripts("differential", Options::default(), true).await;
+    let twice = compare_scripts("differential", Options::default(), Variation::Parameters).await;
     assert!(twice > 150, "{twice} queries were asked in both ways");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn schemas_work_as_in_postgresql_over_several_replica_sets() {
-    compare_scripts("differential/schemas", Options::default(), false).await;
+    compare_scripts("differential/schemas", Options::default(), Variation::None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn schemas_work_as_in_postgresql_in_one_replica_set() {
-    compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }, true).await;
+    compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }, Variation::Parameters)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn moves_between_the_statements_change_no_answer() {
+    for directory in ["differential", "differential/schemas"] {
+        compare_scripts(directory, Options::default(), Variation::Moves).await;
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Variation {
+    None,
+    /// Statements also run with a parameter in place of each constant.
+    Parameters,
+    /// Tables start at home. Each statement outside a block follows a move of a table that it names.
+    Moves,
+}
+
+/// Gives one of the statement's tables another distribution. Returns whether it names any.
+async fn move_a_table(session: &mut Session, statement: &str, rng: &mut StdRng) -> Result<bool, Failure> {
+    const CLAUSES: [&str; 4] = ["DISTRIBUTE BY HASH", "DUPLICATE", "DISTRIBUTE BY HOME (1)", "DISTRIBUTE BY DEFAULT"];
+    let tables = "SELECT relname, oid::regclass FROM pg_class JOIN quorate_tables USING (oid) \
+        WHERE relkind = 'r' AND relpersistence = 'p' ORDER BY 1";
+    let mut tables = session.rows(tables).await?;
+    let words = || statement.split(|c: char| !c.is_alphanumeric() && c != '_');
+    tables.retain(|row| words().any(|word| row[0].as_deref() == Some(word)));
+    let Some(table) = tables.choose(rng) else { return Ok(false) };
+    session.batch(&format!("ALTER TABLE {} {}", table[1].as_ref().unwrap(), CLAUSES.choose(rng).unwrap())).await?;
+    Ok(true)
 }
 
 /// Runs the scripts of a directory on both. How many queries were asked behind joins too.
-async fn compare_scripts(directory: &str, options: Options, uses_parameters: bool) -> usize {
+async fn compare_scripts(directory: &str, options: Options, variation: Variation) -> usize {
     let mut scripts: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -186,9 +222,16 @@ async fn compare_scripts(directory: &str, options: Options, uses_parameters: boo
     let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
     let (mut report, mut compared, mut twice) = (String::new(), 0, 0);
     let (mut with_parameters, mut is_in_block) = (0, false);
+    let (uses_parameters, has_moves) = (variation == Variation::Parameters, variation == Variation::Moves);
+    let (mut moves, mut rng) = (0, StdRng::seed_from_u64(1));
+    if has_moves {
+        ours.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    }
     for script in scripts {
         let (mut reason, mut shape) = (None, false);
         let in_blocks = script.ends_with("savepoints.sql");
+        // Drivers read `pg_description`, which has a marker for a table's distribution.
+        let can_move = has_moves && !in_blocks && !script.ends_with("drivers.sql");
         for (number, line) in (1..).zip(std::fs::read_to_string(&script).unwrap().lines()) {
             if let Some(why) = line.strip_prefix("-- differs: ") {
                 reason = Some(why.to_owned());
@@ -204,6 +247,12 @@ async fn compare_scripts(directory: &str, options: Options, uses_parameters: boo
             let can_be_prepared = starts_with(&["SELECT", "WITH", "VALUES", "(", "INSERT", "UPDATE", "DELETE"]);
             if uses_parameters && can_be_prepared && !(in_blocks || is_in_block || shape || reason.is_some()) {
                 with_parameters += compare_parameters(&mut ours, &mut theirs, line, &mut report).await;
+            }
+            if can_move && !is_in_block && !starts_with(&["COMMIT", "ROLLBACK", "END"]) {
+                match move_a_table(&mut ours, line, &mut rng).await {
+                    Ok(has_moved) => moves += usize::from(has_moved),
+                    Err(failure) => writeln!(report, "the move before {line}\n  failed: {failure}").unwrap(),
+                }
             }
             let (here, there) = (ask(&mut ours, line).await, ask(&mut theirs, &without_placement(line)).await);
             compared += 1;
@@ -229,6 +278,7 @@ async fn compare_scripts(directory: &str, options: Options, uses_parameters: boo
     }
     assert!(report.is_empty(), "of {compared} statements:\n{report}");
     assert!(!uses_parameters || with_parameters > 300, "{with_parameters} statements were compared with a parameter");
+    assert!(!has_moves || moves > 300, "{moves} moves were made");
     grid.finish().await;
     twice
 }

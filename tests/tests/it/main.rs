@@ -80,6 +80,7 @@ mod routines;
 mod row_versions;
 mod rows_read;
 mod savepoints;
+mod scale_out;
 mod schema_races;
 mod schemas;
 mod screens;

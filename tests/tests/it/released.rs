@@ -10,6 +10,7 @@ use quorate_proto::admin::GridUpgradeReply;
 use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::released::Released;
+use quorate_tests::sql::Gateways;
 use quorate_tests::wait::eventually;
 
 use crate::distribution::{ALL_KINDS, contents};
@@ -382,4 +383,28 @@ async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_co
     grid.kill(2);
     eventually("it is finalised", SETTLE, async || grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()).await;
     second_returns_among_strangers(grid).await;
+}
+
+/// That version would ignore the home in a table's descriptor, and look for the rows in other replica sets.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn a_grid_at_level_3_refuses_a_restored_table_that_has_a_home() {
+    let (released, backups) = (Released::unpack(THIRD), tempfile::tempdir().unwrap());
+    let (options, location) = (Options { instances: 1, k: 1, ..Options::default() }, backups.path().display());
+    let new = Grid::start_with(options.clone()).await;
+    new.session(1).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 100)";
+    new.session(1).batch(table).await.unwrap();
+    new.admin().must(&format!("dbBackup demo -to {location}")).await;
+    new.finish().await;
+
+    let old = Grid::start_with(Options { program: Some(released.server()), ..options }).await;
+    old.admin().must(&format!("dbRestore demo -from {location} -as restored")).await;
+    old.admin().must("dbOpen restored -wait").await;
+    let mut session = Gateways { database: "restored".to_owned(), ..old.gateways() }.only(0);
+    for sql in ["SELECT count(*) FROM t", "SELECT FROM t WHERE id = 7", "INSERT INTO t VALUES (7)"] {
+        let refusal = session.batch(sql).await.unwrap_err();
+        assert!(refusal.to_string().contains("unknown format"), "{sql}: {refusal}");
+    }
+    old.finish().await;
 }
