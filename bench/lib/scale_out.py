@@ -6,16 +6,20 @@ ratio of its CPU time between two grids is a projected speedup. It leaves out al
 Each grid has one replica set per instance, with three copies, and PLACEMENT auto. Data and clients grow with the
 instances, and no schema names a distribution. The clients run at READ COMMITTED while the advisor moves the tables.
 If it then proposes slot moves, the script applies them and measures again. The target applies to the former figure.
-Messages are the TCP segments with data between instances. The cost of the idle grid is subtracted.
+Messages are the TCP segments with data between instances. The cost of the idle grid is subtracted. The grids stay
+up together, and their clients run in alternating rounds.
 """
 
 import argparse
 import contextlib
+import functools
+import math
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from statistics import fmean
 
 from clients import Clients, Totals, Workload
 from moves import await_moves, move_slots
@@ -30,6 +34,7 @@ from peers import BenchmarkError, Connection
 
 TARGET = 3
 PAUSE_SECONDS = 5
+ROUND_SECONDS = 5
 WORKLOADS = ("tpcc", "tenant-column", "tenant-schemas")
 
 Check = Callable[[Counter[str]], bool]
@@ -45,11 +50,23 @@ class Usage:
 
 @dataclass(frozen=True)
 class Cost:
-    """Per transaction: CPU milliseconds, and messages."""
+    """Per transaction: CPU milliseconds, and messages. `slowest` is the longest latency, in milliseconds."""
 
     busiest: float
     total: float
     messages: float
+    slowest: float
+
+
+@dataclass(frozen=True)
+class Subject:
+    """A loaded grid with its clients."""
+
+    grid: LocalGrid
+    admin: Connection
+    clients: Clients
+    idle: Usage
+    check: Check
 
 
 @dataclass(frozen=True)
@@ -98,53 +115,70 @@ def load(name: str, tenants: int, connection: Connection) -> tuple[Workload, Che
 
 
 def usage(grid: LocalGrid, work: Callable[[], None]) -> Usage:
-    sent, cpu, start = grid.segments(), grid.tree(), time.monotonic()
+    sent, cpu, began = grid.segments(), grid.tree(), time.monotonic()
     work()
-    cpu_after, seconds = grid.tree(), time.monotonic() - start
+    cpu_after, seconds = grid.tree(), time.monotonic() - began
     if any(pid not in cpu_after for pid in grid.roots):
         raise BenchmarkError("an instance has stopped")
     messages = (grid.segments() - sent).total()
     return Usage([(cpu_after[pid] - cpu[pid]) / seconds for pid in grid.roots], messages / seconds)
 
 
-def cost(grid: LocalGrid, clients: Clients, idle: Usage, seconds: float) -> Cost:
-    clients.run(PAUSE_SECONDS / 2, Totals())
-    totals = Totals()
-    busy = usage(grid, lambda: clients.run(seconds, totals))
+def costs(subjects: list[Subject], seconds: float) -> list[Cost]:
+    """The grids take turns, so that the machine's drift affects all of them alike."""
+    rounds = math.ceil(seconds / ROUND_SECONDS)
+    measured: list[tuple[Totals, list[Usage]]] = [(Totals(), []) for _ in subjects]
+    for subject in subjects:
+        subject.clients.run(PAUSE_SECONDS / 2, Totals())
+    for _ in range(rounds):
+        for subject, (totals, usages) in zip(subjects, measured, strict=True):
+            usages.append(usage(subject.grid, functools.partial(subject.clients.run, seconds / rounds, totals)))
+    return [cost(subject.idle, *it) for subject, it in zip(subjects, measured, strict=True)]
+
+
+def cost(idle: Usage, totals: Totals, usages: list[Usage]) -> Cost:
     if not totals.transactions:
         raise BenchmarkError("no transaction ended within the measurement")
     rate = totals.transactions / totals.seconds
-    times = [1000 * (used - base) / rate for used, base in zip(busy.cpu, idle.cpu, strict=True)]
-    return Cost(max(times), sum(times), (busy.messages - idle.messages) / rate)
+    times = [1000 * (fmean(it.cpu[index] for it in usages) - base) / rate for index, base in enumerate(idle.cpu)]
+    return Cost(max(times), sum(times), (fmean(it.messages for it in usages) - idle.messages) / rate, slowest(totals))
 
 
-def measure(arguments: argparse.Namespace, name: str, instances: int) -> Result:
+def slowest(totals: Totals) -> float:
+    return 1000 * max(max(times) for times in totals.latencies.values())
+
+
+def start(arguments: argparse.Namespace, name: str, instances: int, cleanup: contextlib.ExitStack) -> Subject:
     print(f"{name}, {instances} instances", flush=True)
-    with (
-        tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=arguments.data) as folder,
-        contextlib.ExitStack() as cleanup,
-    ):
-        grid = LocalGrid(arguments.quorate, folder, arguments.base_port, instances)
-        grid.options["read-lease"] = "on" if arguments.read_lease else "off"
-        cleanup.callback(grid.stop)
-        grid.start(replica_sets=instances, placement="auto")
-        peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
-        admin = cleanup.enter_context(peer.connect())
-        idle = usage(grid, lambda: time.sleep(PAUSE_SECONDS))
-        workload, check = load(name, arguments.tenants * instances, admin)
-        # The load must count neither as the advisor's workload nor, by its compactions, as the clients' cost.
-        time.sleep(PAUSE_SECONDS)
-        admin.execute("SELECT pg_stat_statements_reset()")
-        clients = Clients([cleanup.enter_context(peer.connect(gateway=it)) for it in range(instances)], workload)
-        at_home = cost(grid, clients, idle, PAUSE_SECONDS)
-        during_moves = await_moves(admin, clients, "on" if arguments.no_duplicate else "duplicate")
-        moved = cost(grid, clients, idle, arguments.seconds)
-        balanced = cost(grid, clients, idle, arguments.seconds) if move_slots(grid) else moved
-        result = Result(at_home, moved, balanced, during_moves)
-        if not check(clients.committed):
+    folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=arguments.data))
+    grid = LocalGrid(arguments.quorate, folder, arguments.base_port, instances)
+    grid.options["read-lease"] = "on" if arguments.read_lease else "off"
+    cleanup.callback(grid.stop)
+    grid.start(replica_sets=instances, placement="auto")
+    peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
+    admin = cleanup.enter_context(peer.connect())
+    idle = usage(grid, lambda: time.sleep(PAUSE_SECONDS))
+    workload, check = load(name, arguments.tenants * instances, admin)
+    # The load must count neither as the advisor's workload nor, by its compactions, as the clients' cost.
+    time.sleep(PAUSE_SECONDS)
+    admin.execute("SELECT pg_stat_statements_reset()")
+    clients = Clients([cleanup.enter_context(peer.connect(gateway=it)) for it in range(instances)], workload)
+    return Subject(grid, admin, clients, idle, check)
+
+
+def measure(arguments: argparse.Namespace, name: str) -> dict[int, Result]:
+    """Returns a result for each number of instances."""
+    with contextlib.ExitStack() as cleanup:
+        subjects = [start(arguments, name, it, cleanup) for it in arguments.instances]
+        at_home = costs(subjects, PAUSE_SECONDS)
+        mode = "on" if arguments.no_duplicate else "duplicate"
+        during_moves = [await_moves(it.admin, it.clients, mode) for it in subjects]
+        moved = costs(subjects, arguments.seconds)
+        have_moved_slots = [move_slots(it.grid) for it in subjects]
+        balanced = costs(subjects, arguments.seconds) if any(have_moved_slots) else moved
+        if not all(it.check(it.clients.committed) for it in subjects):
             raise BenchmarkError(f"the tables of {name} are inconsistent")
-        print(f"  busiest instance: {at_home.busiest:.2f} ms at home, then {moved.busiest:.2f} ms", flush=True)
-        return result
+        return dict(zip(arguments.instances, map(Result, at_home, moved, balanced, during_moves), strict=True))
 
 
 def table_line(name: str, instances: int, result: Result) -> list[str]:
@@ -155,15 +189,17 @@ def table_line(name: str, instances: int, result: Result) -> list[str]:
         " → ".join(f"{it.busiest:.3f}" for it in costs),
         " → ".join(f"{it.total:.2f}" for it in costs),
         " → ".join(f"{it.messages:.1f}" for it in costs),
-        f"{1000 * max(max(times) for times in during.latencies.values()):.0f}",
+        f"{result.at_home.slowest:.0f}",
+        f"{slowest(during):.0f}",
         str(during.retries.total()),
     ]
 
 
 def benchmark() -> bool:
     arguments = parse_arguments()
-    results = {(name, it): measure(arguments, name, it) for name in arguments.workloads for it in arguments.instances}
-    header = ["Workload", "Instances", "Busiest, ms", "All, ms", "Messages", "Slowest in moves, ms", "Retries in moves"]
+    results = {(name, size): it for name in arguments.workloads for size, it in measure(arguments, name).items()}
+    header = ["Workload", "Instances", "Busiest, ms", "All, ms", "Messages"]
+    header += ["Slowest at home, ms", "Slowest in moves, ms", "Retries in moves"]
     print("\nPer transaction, at home → after the table moves → after the slot moves:\n")
     print(report.markdown(header, [table_line(*key, result) for key, result in results.items()]), end="\n\n")
     fewest, most, is_met = min(arguments.instances), max(arguments.instances), True
