@@ -12,6 +12,7 @@
 //! | has closed slots | rows of all sets are copied to those that are filling; all is mended; they are opened |
 //! | lacks targets | they are named |
 //! | has the goal's targets | rows are copied; the targets become owners, and sets without slots leave |
+//! | has a set without slots | it leaves |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -152,6 +153,9 @@ impl Mover<'_> {
             (next.owners, next.targets) = (goal.slots.clone(), BTreeMap::new());
             next.members =
                 goal.slots.iter().map(|set| (*set, Member { filling: false, strays: sources.contains(set) })).collect();
+        } else if members.iter().any(|set| !goal.slots.contains(set)) {
+            // A set that was being filled has kept the catalog while all owners were lost. Management ends it next.
+            next.members.retain(|set, _| goal.slots.contains(set));
         } else if map.goal < goal.version {
             // Movers for older goals must find that they are too late.
             renewal = Renewal::Quiet;

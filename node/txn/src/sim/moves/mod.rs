@@ -376,6 +376,13 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
     assert!(committed as u64 > 5 * runs, "a simulation in which little happens proves little");
 }
 
+/// In this run both owners are lost while a third set is being filled, and other sets replace them.
+#[test]
+fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
+    use Deed::*;
+    assert_eq!(run(7369, &Broken::default(), None, &[Resize, Resize, Evict, Revive]).map(drop), Ok(()));
+}
+
 /// Each is noticed at the seed that once showed it, or within so many others.
 #[test]
 fn every_rule_of_moves_and_losses_left_out_is_noticed() {
