@@ -48,6 +48,15 @@ impl Record {
                 && self.exists.iter().all(|&k| state[k].is_some())
                 && !self.unmet.iter().any(|&k| meets(state[k])))
     }
+
+    /// Whether one of the writes of `other` would explain something that this transaction was told.
+    fn may_observe(&self, other: &Record) -> bool {
+        other.writes.iter().any(|(key, value)| {
+            self.reads.get(key) == Some(value)
+                || (self.exists.contains(key) && value.is_some())
+                || (self.unmet.contains(key) && !meets(*value))
+        })
+    }
 }
 
 pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
@@ -56,6 +65,10 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     assert!(txns.len() <= 128, "the search is exponential");
     let must = (0..txns.len()).filter(|&i| txns[i].told == Told::Committed).fold(0u128, |m, i| m | 1 << i);
     let end: Vec<u64> = txns.iter().map(|t| if t.told == Told::Committed { t.respond } else { u64::MAX }).collect();
+    // An unknown transaction helps only while a committed one that may observe it is left. Without this rule the search
+    // tries all subsets of the unknown ones, of which a lost set leaves dozens.
+    let observers = |t: &Record| (0..txns.len()).filter(|&i| txns[i].may_observe(t)).fold(0u128, |m, i| m | 1 << i);
+    let needed_by: Vec<u128> = (0..txns.len()).map(|i| must & (1 << i | observers(txns[i]))).collect();
     let mut seen = HashSet::new();
     // Depth first with an explicit stack: (done, state).
     let mut stack = vec![(0u128, vec![None; keys])];
@@ -72,7 +85,7 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
             let t = txns[i];
             // Somebody else had answered before it began, so that one goes first.
             let too_early = t.invoke > bound;
-            if too_early || !t.fits(&state) {
+            if too_early || needed_by[i] & !done == 0 || !t.fits(&state) {
                 continue;
             }
             let mut next = state.clone();
@@ -163,6 +176,16 @@ mod tests {
         assert!(strictly_serializable(&[unknown.clone(), read(2, (6, 7), None)], 1));
         assert!(strictly_serializable(&[unknown.clone(), read(2, (6, 7), None), read(3, (8, 9), Some(1))], 1));
         assert!(!strictly_serializable(&[unknown, read(2, (6, 7), Some(1)), read(3, (8, 9), None)], 1));
+    }
+
+    #[test]
+    fn unknown_transactions_that_nobody_observes_cost_no_search() {
+        let mut history =
+            Vec::from_iter((1..=60).map(|txn| record(txn, (0, 5), Told::Unknown, &[], &[(0, Some(txn))])));
+        history.push(record(61, (6, 7), Told::Committed, &[(0, Some(30))], &[]));
+        assert!(strictly_serializable(&history, 1));
+        history.push(record(62, (8, 9), Told::Committed, &[(0, None)], &[]));
+        assert!(!strictly_serializable(&history, 1));
     }
 
     #[test]
