@@ -85,6 +85,12 @@ fn a_lock_from_a_deposed_leader_is_requested_again() {
     assert_eq!(run(6744, &Broken::default(), None).map(drop), Ok(()));
 }
 
+/// In this run no leader lasts long enough to resolve a transaction in doubt, until the world is healed.
+#[test]
+fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
+    assert_eq!(run(12265, &Broken::default(), None).map(drop), Ok(()));
+}
+
 #[test]
 fn a_seed_leads_to_the_same_history_every_time() {
     let story = |seed| {

@@ -462,9 +462,16 @@ impl World {
             tokio::time::sleep(rng.ms(10, 6000)).await;
             set.stall(false);
         }
-        for (_, client) in clients {
+        for (_, mut client) in clients {
             // Far more than all their timeouts together.
-            match tokio::time::timeout(Duration::from_secs(600), client).await {
+            let patience = Duration::from_secs(600);
+            let mut ended = tokio::time::timeout(patience, &mut client).await;
+            if ended.is_err() {
+                // A transaction in doubt keeps its locks until a leader lasts for `doubt_patience`.
+                self.heal();
+                ended = tokio::time::timeout(patience, client).await;
+            }
+            match ended {
                 Err(_) => return Err("a client waits for ever".into()),
                 Ok(Err(error)) if error.is_panic() => self.complain("a client panicked".into()),
                 Ok(_) => {}
