@@ -87,7 +87,12 @@ pub(crate) async fn keep_placing(database: Arc<DatabaseState>) {
         if !is_in_charge {
             reviews.interrupt();
         } else if let Err(error) = review(&database, &mut reviews).await {
-            tracing::info!(database = database.name, error = ?error.message, detail = ?error.detail, "automatic table moves were interrupted");
+            tracing::info!(
+                database = database.name,
+                error = ?error.message,
+                detail = ?error.detail,
+                "automatic table moves were interrupted"
+            );
         }
     }
 }
