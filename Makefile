@@ -86,7 +86,7 @@ NEXTEST := cargo nextest run $(CARGO_SCOPE) --run-ignored all
 # .config/nextest.toml says which tests each target runs, and how many at once.
 .PHONY: test test-long
 test test-long: build-tests
-	$(if $(filter test-long,$@),@scripts/install-prerequisites prometheus)
+	$(if $(filter test-long,$@),@scripts/install-prerequisites prometheus psycopg)
 	runnable=$$(scripts/runnable-tests); $(NEXTEST) -E "$$runnable" --profile $(if $(filter test-long,$@),long,default) $(ARGS)
 	$(if $(ARGS)$(filter test-long,$@),,tests/queries/run --quorate "$(BIN)/quorate")
 

@@ -35,10 +35,14 @@ class Workload:
 
 @dataclass
 class Totals:
-    """The transactions that ended within the measured time. Latencies are in seconds and include retries."""
+    """The transactions that ended within the measured time. Latencies are in seconds and include retries.
+
+    `slowest` and `retries` also cover those that ended later, which tend to be the long ones.
+    """
 
     seconds: float = 0
     client_cpu: float = 0
+    slowest: float = 0
     latencies: defaultdict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     retries: Counter[str] = field(default_factory=Counter)
 
@@ -65,7 +69,7 @@ class Clients:
                 _check(connection.pgconn.prepare(name.encode(), text.encode()), name)
 
     def run(self, seconds: float, totals: Totals) -> None:
-        """Adds to `totals`. Transactions that are in progress at the end are completed, but not measured."""
+        """Adds to `totals`. Transactions that are in progress at the end are completed."""
         end, cpu_before = time.monotonic() + seconds, time.process_time()
         poll = select.poll()
         active: dict[int, tuple[PGconn, Generator[Request, PGresult, None]]] = {}
@@ -116,10 +120,12 @@ class Clients:
                     retries += 1
                     yield ("rollback",)
             self.committed[name] += committed
-            if (now := time.monotonic()) > end:
+            now = time.monotonic()
+            totals.retries[name] += retries
+            totals.slowest = max(totals.slowest, now - start)
+            if now > end:
                 return
             totals.latencies[name].append(now - start)
-            totals.retries[name] += retries
 
     def _shuffled_mix(self) -> Iterator[str]:
         """Each pass through the deck has exactly the shares of the mix."""

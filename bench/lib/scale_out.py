@@ -50,7 +50,7 @@ class Usage:
 
 @dataclass(frozen=True)
 class Cost:
-    """Per transaction: CPU milliseconds, and messages. `slowest` is the longest latency, in milliseconds."""
+    """Per transaction: CPU milliseconds, and messages. `slowest` is the longest latency, in seconds."""
 
     busiest: float
     total: float
@@ -125,7 +125,7 @@ def usage(grid: LocalGrid, work: Callable[[], None]) -> Usage:
 
 
 def costs(subjects: list[Subject], seconds: float) -> list[Cost]:
-    """The grids take turns, so that the machine's drift affects all of them alike."""
+    """The grids take turns, so that the machine's drift matters less."""
     rounds = math.ceil(seconds / ROUND_SECONDS)
     measured: list[tuple[Totals, list[Usage]]] = [(Totals(), []) for _ in subjects]
     for subject in subjects:
@@ -141,11 +141,7 @@ def cost(idle: Usage, totals: Totals, usages: list[Usage]) -> Cost:
         raise BenchmarkError("no transaction ended within the measurement")
     rate = totals.transactions / totals.seconds
     times = [1000 * (fmean(it.cpu[index] for it in usages) - base) / rate for index, base in enumerate(idle.cpu)]
-    return Cost(max(times), sum(times), (fmean(it.messages for it in usages) - idle.messages) / rate, slowest(totals))
-
-
-def slowest(totals: Totals) -> float:
-    return 1000 * max(max(times) for times in totals.latencies.values())
+    return Cost(max(times), sum(times), (fmean(it.messages for it in usages) - idle.messages) / rate, totals.slowest)
 
 
 def start(arguments: argparse.Namespace, name: str, instances: int, cleanup: contextlib.ExitStack) -> Subject:
@@ -189,8 +185,8 @@ def table_line(name: str, instances: int, result: Result) -> list[str]:
         " → ".join(f"{it.busiest:.3f}" for it in costs),
         " → ".join(f"{it.total:.2f}" for it in costs),
         " → ".join(f"{it.messages:.1f}" for it in costs),
-        f"{result.at_home.slowest:.0f}",
-        f"{slowest(during):.0f}",
+        f"{1000 * result.at_home.slowest:.0f}",
+        f"{1000 * during.slowest:.0f}",
         str(during.retries.total()),
     ]
 

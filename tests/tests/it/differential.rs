@@ -195,7 +195,7 @@ enum Variation {
     Moves,
 }
 
-/// Gives one of the statement's tables another distribution. Returns whether it names any.
+/// Gives one of the statement's tables a random distribution. Returns whether it names any.
 async fn move_a_table(session: &mut Session, statement: &str, rng: &mut StdRng) -> Result<bool, Failure> {
     const CLAUSES: [&str; 4] = ["DISTRIBUTE BY HASH", "DUPLICATE", "DISTRIBUTE BY HOME (1)", "DISTRIBUTE BY DEFAULT"];
     let tables = "SELECT relname, oid::regclass FROM pg_class JOIN quorate_tables USING (oid) \
@@ -278,7 +278,7 @@ async fn compare_scripts(directory: &str, options: Options, variation: Variation
     }
     assert!(report.is_empty(), "of {compared} statements:\n{report}");
     assert!(!uses_parameters || with_parameters > 300, "{with_parameters} statements were compared with a parameter");
-    assert!(!has_moves || moves > 300, "{moves} moves were made");
+    assert!(!has_moves || moves > 300, "{moves} distributions were set");
     grid.finish().await;
     twice
 }

@@ -17,7 +17,8 @@ async fn bench(script: &str, arguments: &str) -> String {
 
 /// The last cell of the table row with this name.
 fn last_cell<'a>(output: &'a str, name: &str) -> &'a str {
-    let row = output.lines().find(|line| line.starts_with(&format!("| {name} "))).unwrap_or_else(|| panic!("{output}"));
+    let is_named = |line: &&str| line.split('|').nth(1).map(str::trim) == Some(name);
+    let row = output.lines().find(is_named).unwrap_or_else(|| panic!("{output}"));
     row.rsplit('|').nth(1).unwrap().trim()
 }
 
