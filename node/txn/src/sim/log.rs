@@ -158,6 +158,10 @@ impl SimSet {
         self.state.lock().leader
     }
 
+    pub(crate) fn term(&self) -> Term {
+        self.state.lock().term
+    }
+
     pub(crate) fn committed(&self) -> u64 {
         self.state.lock().log.len() as u64
     }

@@ -88,7 +88,12 @@ fn a_lock_from_a_deposed_leader_is_requested_again() {
 /// In this run no leader lasts long enough to resolve a transaction in doubt, until the world is healed.
 #[test]
 fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
-    assert_eq!(run(12265, &Broken::default(), None).map(drop), Ok(()));
+    runtime().block_on(async {
+        let world = World::new(12265, Broken::default(), None);
+        assert_eq!(world.run().await, Ok(()), "{}", world.story());
+        let healed_early = world.healed_early.load(std::sync::atomic::Ordering::Relaxed);
+        assert!(healed_early, "this seed no longer keeps a transaction in doubt: find another");
+    });
 }
 
 #[test]

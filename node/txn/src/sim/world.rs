@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -163,6 +163,8 @@ pub(crate) struct World {
     pub(crate) chronicle: Mutex<epochs::Chronicle>,
     /// What must not happen and did.
     pub(crate) complaints: Mutex<Vec<String>>,
+    /// Whether the faults were ended early, because they kept a transaction in doubt.
+    pub(crate) healed_early: AtomicBool,
 }
 
 /// Time of a world; every clock has its own offset from it.
@@ -310,6 +312,7 @@ impl World {
             views: AtomicU64::new(0),
             chronicle: Mutex::default(),
             complaints: Mutex::new(Vec::new()),
+            healed_early: AtomicBool::new(false),
         });
         let gateways = (0..2).map(|at| Mutex::new(world.coordinator(at))).collect();
         let mut world = world;
@@ -466,9 +469,13 @@ impl World {
             // Far more than all their timeouts together.
             let patience = Duration::from_secs(600);
             let mut ended = tokio::time::timeout(patience, &mut client).await;
+            // A transaction in doubt keeps its locks until a leader lasts for `doubt_patience`. Any other wait must end
+            // under faults too.
             if ended.is_err() {
-                // A transaction in doubt keeps its locks until a leader lasts for `doubt_patience`.
-                self.heal();
+                if self.elections_keep_a_transaction_in_doubt().await {
+                    self.healed_early.store(true, Ordering::Relaxed);
+                    self.heal();
+                }
                 ended = tokio::time::timeout(patience, client).await;
             }
             match ended {
@@ -497,6 +504,17 @@ impl World {
         }
         let same = tokio::time::timeout(Duration::from_secs(60), self.compare_replicas()).await;
         same.map_err(|_| "no checkpoint is reached in the end")?
+    }
+
+    /// Whether some set keeps changing its leader, and has a prepared transaction throughout the next minute. It
+    /// samples, since a replica forgets the age of a prepared transaction when it restarts.
+    async fn elections_keep_a_transaction_in_doubt(&self) -> bool {
+        let mut sets: Vec<_> = self.sets.iter().map(|set| (set, set.term())).collect();
+        for _ in 0..600 {
+            sets.retain(|(set, _)| (0..set.replicas()).any(|seat| set.element(seat).status().prepared > 0));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        sets.iter().any(|(set, term)| set.term() >= term + 60)
     }
 
     pub(crate) fn heal(&self) {

@@ -380,7 +380,17 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 #[test]
 fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
     use Deed::*;
-    assert_eq!(run(7369, &Broken::default(), None, &[Resize, Resize, Evict, Revive]).map(drop), Ok(()));
+    runtime().block_on(async {
+        let grid = Grid::new(7369, &Broken::default(), None);
+        let result = grid.run(&[Resize, Resize, Evict, Revive]).await;
+        grid.hands.lock().abort_all();
+        let story = grid.model.lock().story.clone();
+        assert_eq!(result, Ok(()), "{story:#?}\n{}", grid.world.story());
+
+        let steps: Vec<_> = story.iter().filter_map(|line| line.split(": ").nth(1)).collect();
+        let expected = ["resize", "lose 1 to Some(4), revived", "lose 2 to Some(5), revived", "reached"];
+        assert_eq!(steps, expected, "this seed no longer shows the case: find another");
+    });
 }
 
 /// Each is noticed at the seed that once showed it, or within so many others.
