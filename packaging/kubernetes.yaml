@@ -67,7 +67,7 @@ spec:
                 matchLabels: { app: quorate }
       containers:
         - name: quorate
-          image: "quorate:0.4.0"
+          image: "quorate:0.5.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: POD

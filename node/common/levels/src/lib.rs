@@ -15,7 +15,7 @@ pub const FIRST_LEVEL: FeatureLevel = 1;
 
 /// The highest level that this version supports. Gate on a [`Feature`], never on this constant: a grid keeps its level,
 /// with all its features, until its upgrade is finalized.
-pub const NEWEST_LEVEL: FeatureLevel = 4;
+pub const NEWEST_LEVEL: FeatureLevel = 5;
 
 macro_rules! features {
     ($($(#[$doc:meta])* $name:ident = $level:literal,)*) => {
