@@ -1,7 +1,5 @@
 //! The placement advisor on typical schemas: statements run in memory, and the advice is for several replica sets.
 
-#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
-
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

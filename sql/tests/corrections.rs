@@ -1,7 +1,5 @@
 //! Schema objects that predate a correction of their results: before, during and after an upgrade.
 
-#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

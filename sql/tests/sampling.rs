@@ -1,7 +1,5 @@
 //! Table statistics: the accuracy and cost of samples over seeded data, the cache, and the schedule.
 
-#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
-
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

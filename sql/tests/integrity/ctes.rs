@@ -9,9 +9,9 @@ use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::scratch::Scratch;
 use quorate_sql::session::{Session, Timer};
 
-use crate::reports::answer;
-use crate::rows_read::analyze;
-use crate::{run, session_with_memory};
+use super::reports::answer;
+use super::rows_read::analyze;
+use super::{run, session_with_memory};
 
 /// Deadlines pass by the clock, and wake nobody.
 struct Clock;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
 
-use crate::reports::{answer, in_session};
-use crate::rows_read::analyze;
-use crate::{Turns, run, session_with_memory};
+use super::reports::{answer, in_session};
+use super::rows_read::analyze;
+use super::{Turns, run, session_with_memory};
 
 /// Each part is offered by three suppliers, and each offer was sold twice. Few suppliers offer a rare part.
 const OFFERS: &str = "

@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::rows_read::analyze;
-use crate::{run, seeds, session};
+use super::rows_read::analyze;
+use super::{run, seeds, session};
 
 pub(super) fn in_session(test: impl AsyncFnOnce(&mut Session)) {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {

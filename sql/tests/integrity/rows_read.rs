@@ -4,7 +4,7 @@ use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
 use quorate_sql::value::Value;
 
-use crate::{run, session};
+use super::{run, session};
 
 /// A shop in which every table has at least 2,000 rows. A customer has two purchases, and a purchase has two lines.
 const SHOP: &str = "

@@ -1,7 +1,5 @@
 //! Indexes, constraints and sequences against seeded chance. `QUORATE_RUNS` sets the number of seeds, `QUORATE_SEED` repeats one.
 
-#![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
-
 mod ctes;
 mod ddl;
 mod inverted;
