@@ -7,7 +7,7 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
-from servers import Server, free_ports, run
+from servers import Server, free_ports, optimized, run
 
 START_SECONDS = 120
 MANAGERS = 3
@@ -19,7 +19,7 @@ class LocalGrid(Server):
     name, user, database = "quorate", "quorate", "bench"
 
     def __init__(self, program: str, folder: str, first_port: int, instances: int) -> None:
-        self.program, self.folder = program, folder
+        self.program, self.folder = optimized(program), folder
         base = free_ports(3 * instances, first_port)
         self.ports = [*range(base, base + instances)]
         self.peer_ports = self.advertised_ports = [port + instances for port in self.ports]

@@ -109,6 +109,13 @@ def run(command, **options):
     return done.stdout
 
 
+def optimized(program: str) -> str:
+    """Returns `program`, unless it is the quick build, whose figures would mean nothing."""
+    if "(unoptimized)" in run([program, "--version"]):
+        sys.exit(f"{program} is unoptimized, so it cannot be benchmarked: use the program of `make build`")
+    return program
+
+
 class Quorate(Server):
     """A grid as `quorate demo` makes it."""
 
@@ -116,7 +123,7 @@ class Quorate(Server):
 
     def __init__(self, program, folder, instances, replica_sets, options=(), memory_limit_mib=SMALL_MEMORY_LIMIT_MIB):
         self.options, self.memory_limit_mib = options, memory_limit_mib
-        self.program, self.folder, self.instances, self.replica_sets = program, folder, instances, replica_sets
+        self.program, self.folder, self.instances, self.replica_sets = optimized(program), folder, instances, replica_sets
         self.process = None
 
     def start(self, under: Sequence[str] = ()) -> None:

@@ -4,7 +4,11 @@ use clap::{Parser, Subcommand};
 
 use crate::certificates::Certificate;
 use crate::config::ConfigArgs;
-use crate::demo;
+use crate::{IS_QUICK_BUILD, demo};
+
+/// The benchmarks recognize the quick build by this suffix.
+const VERSION: &str =
+    if IS_QUICK_BUILD { concat!(env!("CARGO_PKG_VERSION"), " (unoptimized)") } else { env!("CARGO_PKG_VERSION") };
 
 const EXAMPLES: &str = "\
 Examples:
@@ -16,7 +20,7 @@ Use quorate-admin to create and manage grids and databases.";
 
 /// A distributed SQL database that speaks the PostgreSQL protocol.
 #[derive(Parser)]
-#[command(name = "quorate", version, arg_required_else_help = true, after_help = EXAMPLES)]
+#[command(name = "quorate", version = VERSION, arg_required_else_help = true, after_help = EXAMPLES)]
 pub struct Arguments {
     /// What to do.
     #[command(subcommand)]

@@ -89,6 +89,9 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
             say(&format!("for applications: {}?{READ_COMMITTED}", layout.url()));
             say(&format!("console: {}", layout.console().unwrap_or("none, because its ports are in use".to_owned())));
             say("open to everybody on this machine: no passwords, no TLS");
+            if crate::IS_QUICK_BUILD {
+                say("this build is unoptimized and slow; after `make build`, `make demo` runs the fast one");
+            }
             say("ready");
             let foreground = async {
                 if args.no_shell {

@@ -23,3 +23,6 @@ mod reference;
 pub mod signals;
 
 pub use quorate_config as config;
+
+/// Whether this is the quick build, which is not optimized and has debug assertions.
+const IS_QUICK_BUILD: bool = cfg!(debug_assertions);

@@ -3,5 +3,6 @@
 #[test]
 fn the_binary_names_its_version() {
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_quorate")).arg("--version").output().expect("it runs");
-    assert_eq!(String::from_utf8_lossy(&output.stdout), concat!("quorate ", env!("CARGO_PKG_VERSION"), "\n"));
+    let build = if cfg!(debug_assertions) { " (unoptimized)" } else { "" };
+    assert_eq!(String::from_utf8_lossy(&output.stdout), format!("quorate {}{build}\n", env!("CARGO_PKG_VERSION")));
 }

@@ -16,12 +16,12 @@ const LOGS: &str = "info,openraft=off,quorate_raft=debug";
 /// When it has not been built.
 pub fn program(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("a running program has a path");
-    // target/release/deps/it-0123456789abcdef
+    // target/PROFILE/deps/it-0123456789abcdef
     let folder = own.parent().and_then(Path::parent).expect("cargo puts tests two folders deep");
     let program = folder.join(name);
     assert!(
         program.exists(),
-        "{} is missing: run `make test`, or `cargo build --release --workspace --bins` first",
+        "{} is missing: run `make test`, or `cargo build --workspace --bins` in this profile first",
         program.display()
     );
     program
