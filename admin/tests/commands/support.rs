@@ -108,6 +108,7 @@ fn alone() -> PortError {
     PortError::Failed("there are no other processes".to_owned())
 }
 
+#[tonic::async_trait]
 impl Port for Group {
     async fn connect(
         &self,
@@ -395,7 +396,7 @@ impl Grid {
 pub async fn serve(group: &Arc<Group>) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
-    let service = AdminServer::new(AdminService::new(Arc::clone(group)));
+    let service = AdminServer::new(AdminService::new(group.clone()));
     let serving =
         tonic::transport::Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener));
     tokio::spawn(serving);
@@ -429,6 +430,7 @@ pub fn run(line: &str) -> Ended {
     }
 }
 
+#[tonic::async_trait]
 impl BackupPort for Group {
     async fn epochs(&self, _: &Database) -> Result<pb::DbEpochsReply, String> {
         Err(alone().to_string())

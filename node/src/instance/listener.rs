@@ -23,10 +23,10 @@ use super::door::{Admitted, Door};
 const SPEAK_WITHIN: Duration = Duration::from_secs(10);
 
 /// Accepts until `stop`; returns once operators' requests have ended.
-pub async fn serve<P: Port>(
+pub async fn serve(
     listener: Listener,
     consensus: tokio::runtime::Handle,
-    port: Arc<P>,
+    port: Arc<dyn Port>,
     door: Door,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {

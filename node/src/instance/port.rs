@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use quorate_management::model::backup::{self, BackupLocation};
 use quorate_management::model::descriptor::GridDescriptor;
 use quorate_management::model::distribution::Progress;
@@ -90,6 +91,7 @@ fn not_running() -> PortError {
     PortError::NoMajority("this instance is starting or stopping".into())
 }
 
+#[async_trait]
 impl Port for OperatorPort {
     async fn read(&self) -> Result<Arc<Model>, PortError> {
         let Some(running) = self.running() else {
@@ -322,6 +324,7 @@ fn stored_backup(name: quorate_backup::Name) -> pb::StoredBackup {
     pb::StoredBackup { name: name.to_string(), epoch: name.epoch, time_ms, full: name.is_full }
 }
 
+#[async_trait]
 impl BackupPort for OperatorPort {
     async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;

@@ -7,14 +7,14 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status as GrpcStatus};
 
 use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
-use super::port::{Port, PortError};
+use super::port::PortError;
 use crate::commands::{Command, Reply, keys, roles};
 use crate::model::roles::Secret;
 
 /// Hexadecimal digits of a key's fingerprint.
 const FINGERPRINT_DIGITS: usize = 32;
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     /// Proposes a command, and waits a few seconds at most until the instances that are up have heard of it.
     pub(super) async fn announce(&self, command: Command) -> Result<(), PortError> {
         let (reply, until) = (self.port.propose(command).await??, Instant::now() + ACTIVE_TIMEOUT);

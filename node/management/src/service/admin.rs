@@ -44,16 +44,15 @@ const FORWARDED: &str = "quorate-forwarded";
 const FORWARDED_MAX: u32 = 2;
 
 /// Implements `quorate.admin.v1.Admin` over a [`Port`].
-#[derive(Debug)]
-pub struct AdminService<P> {
-    pub(super) port: Arc<P>,
+pub struct AdminService {
+    pub(super) port: Arc<dyn Port>,
     /// Held from the look whether instances can be spared until that is acted on.
     pub(super) sparing: tokio::sync::Mutex<()>,
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     /// The service of one instance.
-    pub fn new(port: Arc<P>) -> Self {
+    pub fn new(port: Arc<dyn Port>) -> Self {
         Self { port, sparing: tokio::sync::Mutex::default() }
     }
 
@@ -241,7 +240,7 @@ pub(super) enum Answer<T> {
     There(Result<Response<T>, GrpcStatus>),
 }
 
-async fn connect(port: &impl Port, address: &str) -> Result<AdminClient<Channel>, tonic::transport::Error> {
+async fn connect(port: &dyn Port, address: &str) -> Result<AdminClient<Channel>, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(LIFE.0)

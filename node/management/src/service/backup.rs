@@ -11,7 +11,7 @@ use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
 use super::backup_lookup::{Found, RestorePoint, unusable};
-use super::port::{Depth, Port, PortError};
+use super::port::{Depth, PortError};
 use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, Reply};
@@ -91,7 +91,7 @@ fn deletion_targets(
     targets
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     pub(super) async fn backup(&self, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
         let (name, model) = (&asked.database, self.port.read().await?);
         if asked.whole_grid {

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::port::{Depth, Port};
+use super::port::Depth;
 use crate::commands::Refused;
 use crate::commands::backup::BackupError;
 use crate::commands::validation::check_name;
@@ -130,7 +130,7 @@ impl Found {
     }
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     /// The folders of a location whose names are valid database names, without their descriptions.
     pub(super) async fn list_folders<'a>(
         &self,

@@ -9,7 +9,7 @@ use tracing::info;
 use super::admin::{AdminService, Answer, forwarded_change, loaded};
 use super::examine::examine;
 use super::live::LiveView;
-use super::port::{Port, PortError};
+use super::port::PortError;
 use super::refusal::refusal;
 use super::{inquiry, status, upgrade, verification, versions};
 use crate::commands::validation::require;
@@ -23,7 +23,7 @@ const OLD_MANAGER: &str =
     "the active management instance runs an older version that has no gridUpgrade: upgrade that instance too";
 
 #[tonic::async_trait]
-impl<P: Port> pb::Admin for AdminService<P> {
+impl pb::Admin for AdminService {
     async fn grid_create(
         &self,
         request: Request<pb::GridCreateRequest>,

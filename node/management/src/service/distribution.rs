@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::admin::{AdminService, LOOK_AGAIN};
 use super::inquiry;
 use super::map_summary::{plan, slots_of};
-use super::port::{Port, PortError};
+use super::port::PortError;
 use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::{Command, Refused};
 use crate::model::distribution::{Departures, Distribution, PendingChanges, Purpose, SetRemoval};
@@ -29,7 +29,7 @@ const BUSY_ENTRIES: u64 = 100;
 
 const LOAD_SAMPLE: Duration = Duration::from_secs(1);
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     pub(super) async fn distribute(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
         let name = &wish.database;
         let is_question = *wish == pb::DbDistributeRequest { database: name.clone(), ..Default::default() };

@@ -13,7 +13,7 @@ use super::port::Port;
 use crate::model::Model;
 
 /// The `last` newest; 0: all.
-pub async fn log(port: &impl Port, model: &Model, last: u32) -> pb::FailoverLogReply {
+pub async fn log(port: &dyn Port, model: &Model, last: u32) -> pb::FailoverLogReply {
     let (answers, silent) = ask_all(port, model, &InstanceRequest::Failovers).await;
     let seen = answers.into_iter().flat_map(|(_, answer)| match answer {
         InstanceResponse::Failovers(seen) => seen,

@@ -22,12 +22,11 @@ const NOT_PERMITTED: u32 = 72;
 const AUDITED_BYTES_MAX: usize = 16 << 10;
 
 /// The operators' service behind its guard.
-#[derive(Debug)]
-pub struct Guarded<P>(AdminService<P>);
+pub struct Guarded(AdminService);
 
-impl<P: Port> Guarded<P> {
+impl Guarded {
     /// That of one instance.
-    pub fn new(port: Arc<P>) -> Self {
+    pub fn new(port: Arc<dyn Port>) -> Self {
         Self(AdminService::new(port))
     }
 
@@ -91,7 +90,7 @@ impl<P: Port> Guarded<P> {
 macro_rules! guarded {
     ($($call:ident($request:ident) -> $reply:ident, $only_looks:expr;)*) => {
         #[tonic::async_trait]
-        impl<P: Port> pb::Admin for Guarded<P> {
+        impl pb::Admin for Guarded {
             $(async fn $call(&self, request: Request<pb::$request>) -> Result<Response<pb::$reply>, GrpcStatus> {
                 let only_looks: fn(&pb::$request) -> bool = $only_looks;
                 let command = (stringify!($call), only_looks(request.get_ref()));

@@ -46,8 +46,8 @@ fn silence(instance: &Instance, reason: String) -> pb::Silence {
 }
 
 /// Asks an instance, unless it is down.
-pub(crate) async fn ask<P: Port>(
-    port: &P,
+pub(crate) async fn ask(
+    port: &dyn Port,
     instance: &Instance,
     question: InstanceRequest,
 ) -> Result<InstanceResponse, String> {
@@ -60,7 +60,7 @@ pub(crate) async fn ask<P: Port>(
 /// Asks all instances, also those that a model which may be old takes to be down. Gives their answers, and those that
 /// gave none.
 pub async fn ask_all<'m>(
-    port: &impl Port,
+    port: &dyn Port,
     model: &'m Model,
     question: &InstanceRequest,
 ) -> (Vec<(&'m Instance, InstanceResponse)>, Vec<pb::Silence>) {
@@ -79,7 +79,7 @@ pub async fn ask_all<'m>(
 }
 
 async fn ask_anyway(
-    port: &impl Port,
+    port: &dyn Port,
     instance: &Instance,
     question: InstanceRequest,
 ) -> Result<InstanceResponse, String> {
@@ -95,7 +95,7 @@ async fn ask_anyway(
 }
 
 /// The sessions of a database on all instances.
-pub async fn connections<P: Port>(port: &P, model: &Model, name: &str) -> Result<pb::DbConnectionsReply, PortError> {
+pub async fn connections(port: &dyn Port, model: &Model, name: &str) -> Result<pb::DbConnectionsReply, PortError> {
     existing(model, name)?;
     let asked = model.instances.values().map(|instance| async move {
         (instance, ask(port, instance, InstanceRequest::Sessions { database: name.to_owned() }).await)
@@ -120,8 +120,8 @@ pub async fn connections<P: Port>(port: &P, model: &Model, name: &str) -> Result
 
 /// Adds to the sessions of a database what the leaders say of their transactions, and those that have no session any
 /// more.
-pub async fn with_holdings<P: Port>(
-    port: &P,
+pub async fn with_holdings(
+    port: &dyn Port,
     model: &Model,
     mut reply: pb::DbConnectionsReply,
 ) -> Result<pb::DbConnectionsReply, PortError> {
@@ -235,7 +235,7 @@ pub(crate) fn within(mut reply: pb::DbConnectionsReply, most: u32) -> pb::DbConn
 }
 
 /// The live details of a database's elements, with their recorded state.
-pub(crate) async fn details<P: Port>(port: &P, model: &Model, name: &str) -> Result<pb::DbDetailsReply, PortError> {
+pub(crate) async fn details(port: &dyn Port, model: &Model, name: &str) -> Result<pb::DbDetailsReply, PortError> {
     let database = existing(model, name)?.number;
     let witnesses = |number| model.elements_of(database).any(|element| element.instance == number);
     let hosts = model.instances.values().filter(|instance| instance.spec.data || witnesses(instance.number));
@@ -270,8 +270,8 @@ pub(crate) async fn details<P: Port>(port: &P, model: &Model, name: &str) -> Res
 
 /// Rolls a transaction back by ending its session. It is named as in `Connection.transaction`, or by its id, as errors
 /// and `txid_current()` give it.
-pub(crate) async fn roll_back<P: Port>(
-    port: &P,
+pub(crate) async fn roll_back(
+    port: &dyn Port,
     model: &Model,
     name: &str,
     transaction: &str,

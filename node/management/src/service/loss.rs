@@ -12,7 +12,7 @@ use super::admin::{AdminService, loaded};
 use super::inquiry;
 use super::map_summary::{hosts, plan, slots_of};
 use super::messages::{InstanceRequest, InstanceResponse, SurvivingCopy};
-use super::port::{Port, PortError};
+use super::port::PortError;
 use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, durability};
@@ -58,7 +58,7 @@ fn loss(model: &Model, database: &Database, lost: &[SetId]) -> pb::Loss {
     pb::Loss { replica_sets: described.collect(), silent: silent.into_iter().collect(), ..Default::default() }
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     pub(super) async fn loss_by_eviction(&self, model: &Model, database: &Database, evicted: &[SetId]) -> pb::Loss {
         let mut loss = loss(model, database, evicted);
         if let Err(why) = self.count(model, database, evicted, &mut loss).await {

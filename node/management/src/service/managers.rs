@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status as GrpcStatus};
 
 use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
-use super::port::{Port, PortError};
+use super::port::PortError;
 use super::survey::{Survey, SurveyedInstance};
 use crate::commands::managers::ManagerError;
 use crate::commands::validation::require;
@@ -40,7 +40,7 @@ fn subject<'a>(model: &'a Model, wish: &pb::MgmtChangeRequest) -> Result<&'a Ins
     }
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     /// Has the active manager do something about an instance.
     pub(super) async fn change_managers<F, A>(
         &self,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_proto::admin as pb;
 use thiserror::Error;
+use tonic::async_trait;
 use tonic::transport::{Channel, Endpoint};
 
 use super::live::LiveView;
@@ -56,12 +57,13 @@ pub struct SetHashes {
 }
 
 /// A running management group, as the service sees it. Implemented by the server.
-pub trait Port: BackupPort + Send + Sync + 'static {
+#[async_trait]
+pub trait Port: BackupPort + 'static {
     /// The newest state, after proof that this instance still leads the group.
-    fn read(&self) -> impl Future<Output = Result<Arc<Model>, PortError>> + Send;
+    async fn read(&self) -> Result<Arc<Model>, PortError>;
 
     /// Proposes a command and waits until it is applied here.
-    fn propose(&self, command: Command) -> impl Future<Output = Result<Result<Reply, Refused>, PortError>> + Send;
+    async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError>;
 
     /// The newest state that is known here, without any proof. `None` when there is none.
     fn last_known(&self) -> Option<Arc<Model>>;
@@ -70,7 +72,7 @@ pub trait Port: BackupPort + Send + Sync + 'static {
     fn at_hand(&self) -> Result<Arc<Model>, PortError>;
 
     /// Judges the configurations of all instances, each by itself and together.
-    fn check_configurations(&self, model: &Model) -> impl Future<Output = pb::ConfigCheckReply> + Send;
+    async fn check_configurations(&self, model: &Model) -> pb::ConfigCheckReply;
 
     /// The current observations of this instance.
     fn live(&self) -> LiveView;
@@ -80,78 +82,55 @@ pub trait Port: BackupPort + Send + Sync + 'static {
 
     /// Makes the grid: gathers the instances that wait to be in one, founds the management group and proposes
     /// [`Command::CreateGrid`]. Refuses when this instance is in a grid.
-    fn create_grid(&self, name: String, k: u32) -> impl Future<Output = Result<Arc<Model>, PortError>> + Send;
+    async fn create_grid(&self, name: String, k: u32) -> Result<Arc<Model>, PortError>;
 
     /// The number of this instance; 0 before it is in a grid.
     fn instance(&self) -> InstanceNumber;
 
     /// Asks all instances about management, and takes over the newest state that any has.
-    fn survey(&self) -> impl Future<Output = Result<Survey, PortError>> + Send;
+    async fn survey(&self) -> Result<Survey, PortError>;
 
     /// Hands the active role to this member of the management group, and waits until it has it.
-    fn hand_over(&self, member: u64) -> impl Future<Output = Result<(), PortError>> + Send;
+    async fn hand_over(&self, member: u64) -> Result<(), PortError>;
 
     /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in
     /// it.
-    fn begin_era(&self, newest: Position) -> impl Future<Output = Result<(), PortError>> + Send;
+    async fn begin_era(&self, newest: Position) -> Result<(), PortError>;
 
     /// Asks an instance for what only it knows.
-    fn ask_instance(
+    async fn ask_instance(
         &self,
         instance: InstanceNumber,
         question: InstanceRequest,
-    ) -> impl Future<Output = Result<InstanceResponse, String>> + Send;
+    ) -> Result<InstanceResponse, String>;
 
     /// Sessions of a database on all instances that are up, once each of them has said how many it has.
-    fn sessions(&self, database: &str) -> impl Future<Output = Result<u32, PortError>> + Send;
+    async fn sessions(&self, database: &str) -> Result<u32, PortError>;
 
     /// Compares all replicas of a database.
-    fn verify(
-        &self,
-        model: &Model,
-        database: &Database,
-    ) -> impl Future<Output = Result<Vec<SetHashes>, PortError>> + Send;
+    async fn verify(&self, model: &Model, database: &Database) -> Result<Vec<SetHashes>, PortError>;
 
     /// Compares the indexes of a database with their tables, or says why it cannot.
-    fn verify_indexes(
-        &self,
-        database: &Database,
-    ) -> impl Future<Output = Result<Vec<pb::IndexVerification>, String>> + Send;
+    async fn verify_indexes(&self, database: &Database) -> Result<Vec<pb::IndexVerification>, String>;
 
     /// The placement advisor's proposals, for the database's replica sets or for this number of them. The reply lacks
     /// its name and time.
-    fn advise(
-        &self,
-        database: &Database,
-        sets: Option<NonZeroU16>,
-    ) -> impl Future<Output = Result<pb::DbAdviseReply, String>> + Send;
+    async fn advise(&self, database: &Database, sets: Option<NonZeroU16>) -> Result<pb::DbAdviseReply, String>;
 
     /// The child rows without parents, by foreign key; they are deleted on request.
-    fn orphans(
-        &self,
-        database: &Database,
-        delete: bool,
-    ) -> impl Future<Output = Result<Vec<pb::Orphans>, String>> + Send;
+    async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String>;
 
     /// The set of each slot by the stored map, which is read in a set that works.
-    fn owners(&self, database: &Database, set: SetId) -> impl Future<Output = Result<Vec<SetId>, String>> + Send;
+    async fn owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String>;
 
     /// How many rows of each table that is spread over the sets are owned by one that works, within a few seconds.
-    fn census(
-        &self,
-        database: &Database,
-        set: SetId,
-    ) -> impl Future<Output = Result<Vec<pb::TableRows>, String>> + Send;
+    async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String>;
 
     /// How far this instance has brought the database towards its goal.
     fn progress(&self, database: &Database) -> Option<distribution::Progress>;
 
     /// Connects to the service of another instance, `HOST:PORT`.
-    fn connect(
-        &self,
-        endpoint: Endpoint,
-        address: &str,
-    ) -> impl Future<Output = Result<Channel, tonic::transport::Error>> + Send;
+    async fn connect(&self, endpoint: Endpoint, address: &str) -> Result<Channel, tonic::transport::Error>;
 
     /// [`Model::takes`], by the newest model at hand.
     fn takes(&self, proof: &crate::model::keys::Credential) -> bool;
@@ -179,40 +158,34 @@ pub struct BackupRun {
 }
 
 /// The service's access to epochs and backups. Errors are for operators.
-pub trait BackupPort {
+#[async_trait]
+pub trait BackupPort: Send + Sync {
     /// The epochs of a database that is loaded.
-    fn epochs(&self, database: &Database) -> impl Future<Output = Result<pb::DbEpochsReply, String>> + Send;
+    async fn epochs(&self, database: &Database) -> Result<pb::DbEpochsReply, String>;
 
     /// Finds out whether backups can be written to a place, and deleted if `must_delete`.
-    fn probe(&self, place: &BackupLocation, must_delete: bool) -> impl Future<Output = Result<(), String>> + Send;
+    async fn probe(&self, place: &BackupLocation, must_delete: bool) -> Result<(), String>;
 
     /// The backups at a place, the oldest first.
-    fn stored(
-        &self,
-        place: &BackupLocation,
-        depth: Depth,
-    ) -> impl Future<Output = Result<Vec<BackupRun>, String>> + Send;
+    async fn stored(&self, place: &BackupLocation, depth: Depth) -> Result<Vec<BackupRun>, String>;
 
     /// Reads the manifest of a backup.
-    fn origin(&self, place: &BackupLocation, backup: &str) -> impl Future<Output = Result<Origin, String>> + Send;
+    async fn origin(&self, place: &BackupLocation, backup: &str) -> Result<Origin, String>;
 
     /// The description of the grid that is stored at a place.
-    fn description(
-        &self,
-        place: &BackupLocation,
-    ) -> impl Future<Output = Result<Option<GridDescriptor>, String>> + Send;
+    async fn description(&self, place: &BackupLocation) -> Result<Option<GridDescriptor>, String>;
 
     /// The names of the folders at a location.
-    fn folders(&self, location: &str) -> impl Future<Output = Result<Vec<String>, String>> + Send;
+    async fn folders(&self, location: &str) -> Result<Vec<String>, String>;
 
     /// Deletes the backups before a time, or all, and returns them. `only` limits it to the backups with these names.
-    fn delete(
+    async fn delete(
         &self,
         place: &BackupLocation,
         only: Option<&[String]>,
         before: Option<Millis>,
         is_dry_run: bool,
-    ) -> impl Future<Output = Result<Vec<pb::StoredBackup>, String>> + Send;
+    ) -> Result<Vec<pb::StoredBackup>, String>;
 
     /// How far this instance has come with a job.
     fn job_progress(&self, run: u64) -> Option<Progress>;

@@ -9,7 +9,7 @@ use quorate_proto::admin as pb;
 use super::admin::AdminService;
 use super::backup::{location_root, per_second, selector};
 use super::backup_lookup::{Choice, FOLDERS_AT_ONCE, RestorePoint, Series, unusable};
-use super::port::{Depth, Port, PortError};
+use super::port::{Depth, PortError};
 use crate::commands::backup::Change;
 use crate::commands::grid_restore::{GridRestore, Source};
 use crate::commands::validation::require;
@@ -99,7 +99,7 @@ fn folders_to_restore(index: &LocationIndex<'_>, skip: &[String]) -> Vec<String>
     index.folders.keys().filter(|folder| !is_skipped(folder)).cloned().collect()
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     pub(super) async fn restore(&self, asked: &pb::DbRestoreRequest) -> Result<pb::DbBackupReply, PortError> {
         let (model, root) = (self.port.read().await?, location_root(&asked.location, asked.key_file.as_ref())?);
         if asked.list {

@@ -8,13 +8,13 @@ use quorate_proto::admin as pb;
 use super::admin::AdminService;
 use super::inquiry::ask;
 use super::messages::InstanceRequest;
-use super::port::{Port, PortError};
+use super::port::PortError;
 use super::status::instance_row;
 use super::survey::{ManagementState, SurveyResponse};
 use crate::commands::Refused;
 use crate::model::{InstanceNumber, Model};
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     pub(super) async fn stop(&self, wish: &pb::InstanceStopRequest) -> Result<pb::InstanceStopReply, PortError> {
         let _one_at_a_time = self.sparing.lock().await;
         self.port.read().await?;

@@ -8,7 +8,7 @@ use quorate_proto::admin as pb;
 use super::admin::{AdminService, loaded};
 use super::inquiry;
 use super::live::LiveView;
-use super::port::{Port, PortError};
+use super::port::PortError;
 use crate::commands::{Command, Refused};
 use crate::model::{Element, Instance, Model};
 
@@ -29,7 +29,7 @@ fn unfitness(model: &Model, live: &LiveView, instance: &Instance, element: &Elem
     reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     pub(super) async fn switch(&self, wish: &pb::DbSwitchRequest) -> Result<pb::DbSwitchReply, PortError> {
         let (model, live) = self.as_it_is().await?;
         let (database, instance) = (loaded(&model, &wish.database)?, model.named_instance(&wish.instance)?);

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::admin::AdminService;
 use super::inquiry;
 use super::live::LiveView;
-use super::port::{Port, PortError};
+use super::port::PortError;
 use crate::commands::topology::Change;
 use crate::commands::{Command, Refused};
 use crate::model::topology::DesiredTopology;
@@ -20,7 +20,7 @@ use crate::planning::editing::Editor;
 use crate::planning::planner::simulation::Plan;
 use crate::planning::planner::{self, Next};
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     /// A copy of the newest model, after instances that do not answer were recorded as down: a command is decided by
     /// what is recorded, so it is planned by nothing else.
     pub(super) async fn as_it_is(&self) -> Result<(Model, LiveView), PortError> {
