@@ -20,7 +20,6 @@ use self::children::{Children, Event};
 use self::layout::Layout;
 
 mod children;
-pub mod config_file;
 pub mod layout;
 mod setup;
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use quorate_node::demo::config_file::InstanceConfig;
+use quorate_config::single_host::InstanceConfig;
 use quorate_proto::admin::DatabaseStatus;
 use quorate_tls::Kind;
 use quorate_tls::authority::{self, Request};

@@ -155,7 +155,7 @@ impl Drop for Supervisor {
             child.kill().ok();
             child.wait().ok();
         }
-        if let Ok((Some(process), _)) = quorate_node::instance::presence::of(&self.folder.join("data")) {
+        if let Ok((Some(process), _)) = quorate_supervisor::presence::of(&self.folder.join("data")) {
             signal(process.pid, "KILL");
         }
         if std::thread::panicking() {

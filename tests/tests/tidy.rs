@@ -110,7 +110,6 @@ const EDGES: &[(&str, &[&str], &str)] = &[
             "quorate-raft",
             "quorate-txn",
             "quorate-sql",
-            "quorate-gateway",
             "quorate-management",
             "quorate-backup",
         ],
@@ -118,7 +117,7 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-supervisor",
-        &["quorate-files", "quorate-config", "quorate-proto", "quorate-tls", "quorate-gateway", "quorate-management"],
+        &["quorate-platform", "quorate-files", "quorate-config", "quorate-proto", "quorate-tls", "quorate-management"],
         "the supervisor sees an instance only from outside: its configuration, its files and its probe port",
     ),
     (
@@ -147,7 +146,15 @@ const EDGES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "quorate-tests",
-        &["quorate-node", "quorate-proto", "quorate-replication", "quorate-shell", "quorate-tls", "quorate-torture"],
+        &[
+            "quorate-config",
+            "quorate-proto",
+            "quorate-replication",
+            "quorate-shell",
+            "quorate-supervisor",
+            "quorate-tls",
+            "quorate-torture",
+        ],
         "the harness looks from outside: programs, configuration, wire",
     ),
 ];
@@ -164,6 +171,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ("quorate-admin", &["rocksdb", "openraft", "sqlparser"], "the operators' tool builds in seconds"),
     ("quorate-shell", &["rocksdb", "openraft", "sqlparser", "tonic"], "the prompt sees what a client sees"),
     ("quorate-supervisor", &["rocksdb", "openraft"], "the supervisor opens no store and joins no Raft group"),
+    ("quorate-tests", &["quorate-sql", "quorate-txn"], "an edit of the server must not recompile the tests"),
     ("quorate-gateway", &["rocksdb", "openraft", "tonic"], "the gateway reaches data through a session only"),
 ];
 

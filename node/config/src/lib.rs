@@ -15,6 +15,7 @@ pub mod bootstrap;
 pub mod check;
 mod flags;
 mod keys;
+pub mod single_host;
 mod supervision;
 mod value;
 

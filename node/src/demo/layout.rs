@@ -21,9 +21,9 @@ use quorate_files::{CreatedDirectories, about, close_to_others, may_exist};
 use quorate_proto::{DEFAULT_PEER_PORT, DEFAULT_SQL_PORT};
 use serde::{Deserialize, Serialize};
 
-use super::config_file::InstanceConfig;
 use super::{DATABASE, DemoArgs};
 use crate::config::Config;
+use crate::config::single_host::InstanceConfig;
 
 /// Version of `demo.toml`.
 const FORMAT: u32 = 1;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_management::service::{Guarded, Port};
-use quorate_platform::Listener;
+use quorate_platform::{Listener, PendingConnections};
 use quorate_proto::admin::AdminServer;
 use quorate_supervisor::operator::{KEEPALIVE, Operator, refuse_operator};
 use tokio::sync::{Semaphore, mpsc};
@@ -54,7 +54,7 @@ async fn accept(
     let most = door.most;
     let listener = listener.move_here()?;
     let places = Arc::new(Semaphore::new(most));
-    let mut silent = quorate_gateway::Openings::default();
+    let mut silent = PendingConnections::default();
     loop {
         let (stream, from) = tokio::select! {
             () = stop.cancelled() => return Ok(()),

@@ -107,7 +107,7 @@ pub(super) async fn serve(listener: TcpListener, instances: Vec<Handle>) -> anyh
         Arc::new(Authenticator { instances: instances.clone(), credentials: parking_lot::Mutex::default() });
     let ((operators, admitted), places) = (mpsc::channel(16), Arc::new(Semaphore::new(CALLERS_MAX)));
     let accept = async {
-        let (mut openings, mut silent) = (JoinSet::new(), quorate_gateway::Openings::default());
+        let (mut openings, mut silent) = (JoinSet::new(), quorate_platform::PendingConnections::default());
         loop {
             let Ok((socket, from)) = listener.accept().await else {
                 // Out of file descriptors, most likely: without a pause this would spin.

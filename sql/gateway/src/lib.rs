@@ -2,7 +2,7 @@
 //!
 //! - [`Gateway`] accepts connections, keeps their number in bounds and ends them
 //! - [`startup`] reads the first messages of a connection, [`message`] all later ones, [`reply`] writes the answers
-//! - `authentication` finds out who a client is, with `scram`; `openings` bounds those of whom that is not known yet; `operators` lends it to `quorate-admin`
+//! - `authentication` finds out who a client is, with `scram`; `operators` lends it to `quorate-admin`
 //! - [`io`] holds a socket with its buffers: one write per answer, backpressure, hanging up
 //! - [`conversation`] is the life of a session: simple queries, errors, ReadyForQuery; `extended` adds Parse to Sync with portals, `copy` COPY
 //! - `giving_way` charges a session for its work, and keeps its long queries out of the way of others; `bunching` runs short ones back to back
@@ -47,7 +47,6 @@ mod giving_way;
 pub mod io;
 pub mod message;
 pub mod metrics;
-mod openings;
 mod operators;
 mod pipeline;
 pub mod registry;
@@ -55,7 +54,6 @@ mod replication;
 pub mod reply;
 mod scram;
 pub mod startup;
-mod timer;
 mod values;
 
 use authentication::Failures;
@@ -63,14 +61,12 @@ use conversation::Conversation;
 use giving_way::Pace;
 use io::Io;
 use metrics::Metrics;
-pub use openings::Openings;
 pub use operators::Operator;
 use registry::{Applicant, Ending, Member, Registry, Ticket};
 use reply::Severity;
 use startup::{Client, Opening, Parameters, Refusal};
 
 pub use registry::{ConnectionInfo, TransactionInfo};
-pub use timer::TokioTimer;
 
 /// How often abandoned statements are looked for.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -187,7 +183,8 @@ impl Gateway {
         let (registry, failures) = Default::default();
         let metrics = Arc::new(Metrics::new(config.slow_statement));
         let started = quorate_sql::value::timestamp_from_system(std::time::SystemTime::now());
-        Gateway { config, databases, scratch, registry, timer: Arc::new(TokioTimer), failures, metrics, started }
+        let timer = Arc::new(quorate_platform::sleep);
+        Gateway { config, databases, scratch, registry, timer, failures, metrics, started }
     }
 
     /// What it has counted.
@@ -207,7 +204,7 @@ impl Gateway {
     }
 
     async fn accept_until(self: Arc<Self>, listener: Listener, shutdown: CancellationToken) {
-        let (mut sessions, mut openings) = (JoinSet::new(), Openings::default());
+        let (mut sessions, mut openings) = (JoinSet::new(), quorate_platform::PendingConnections::default());
         let mut watch = tokio::time::interval(WATCH_INTERVAL);
         watch.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

@@ -28,6 +28,13 @@ pub trait Timer: Send + Sync {
     }
 }
 
+/// A sleep function is a timer with the system's wall clock.
+impl<F: Fn(Duration) -> BoxFuture<'static, ()> + Send + Sync> Timer for F {
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        self(duration)
+    }
+}
+
 /// What `work` gives, unless it takes longer than `limit`.
 pub async fn within<F: Future>(timer: &dyn Timer, limit: Duration, work: F) -> Option<F::Output> {
     match select(Box::pin(work), timer.sleep(limit)).await {

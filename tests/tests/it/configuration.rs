@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use quorate_node::demo::config_file::InstanceConfig;
+use quorate_config::single_host::InstanceConfig;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::instance::program;
 use quorate_tests::ports::Ports;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::ensure;
-use quorate_node::config::KEYS;
+use quorate_config::KEYS;
 use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
 use quorate_tests::sql::PASSWORD;
 use quorate_tests::wait::eventually;
@@ -89,7 +89,7 @@ fn every_port_is_for_this_machine_unless_the_configuration_says_otherwise() {
         let starts = |more: &str| {
             let probed = if key.name == "supervisor_listen" { "http_listen = '127.0.0.1:2'" } else { "" };
             let text = format!("host = 'a'\ndata = '/d'\n{} = '0.0.0.0:1'\n{address}\n{probed}\n{more}", key.name);
-            quorate_node::config::Config::from_table(&text.parse().unwrap(), None).is_ok()
+            quorate_config::Config::from_table(&text.parse().unwrap(), None).is_ok()
         };
         let tried = [
             "",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::ensure;
-use quorate_node::demo::config_file::InstanceConfig;
+use quorate_config::single_host::InstanceConfig;
 use quorate_proto::admin::GridUpgradeReply;
 use quorate_tests::admin::Admin;
 use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};

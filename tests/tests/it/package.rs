@@ -212,7 +212,7 @@ fn the_arguments_for_kubernetes_and_the_examples_of_the_package_are_configuratio
     let lines = include_str!("../../../packaging/quorate.toml").lines().filter(|line| line.contains(" = "));
     let of_package: String = lines.map(|line| format!("{}\n", line.trim_start_matches('#'))).collect();
     for keys in [of_pod, of_package.parse().unwrap()] {
-        let config = quorate_node::config::Config::from_table(&keys, None).unwrap();
+        let config = quorate_config::Config::from_table(&keys, None).unwrap();
         assert!(config.certificates.is_some() && !config.without_tls && config.management_peers.len() == 3);
     }
 }

@@ -355,10 +355,10 @@ fn d13_the_manual_has_every_component_key_and_state_of_supervision() {
         let cells: Vec<&str> = row.split('|').map(str::trim).filter(|cell| !cell.is_empty()).collect();
         assert_eq!(cells.len(), 5, "{row}");
         for setting in cells[4].split('`').skip(1).step_by(2) {
-            assert!(quorate_node::config::KEYS.iter().any(|key| key.name == setting), "{setting}");
+            assert!(quorate_config::KEYS.iter().any(|key| key.name == setting), "{setting}");
         }
     }
-    let keys = quorate_node::config::KEYS.iter().skip_while(|key| key.name != "supervisor_listen");
+    let keys = quorate_config::KEYS.iter().skip_while(|key| key.name != "supervisor_listen");
     for key in keys {
         let row = format!("| `{}` | {} |", key.name, key.default.unwrap_or("–"));
         assert!(manual.contains(&row), "{row}");
@@ -373,7 +373,7 @@ fn d13_the_manual_has_every_component_key_and_state_of_supervision() {
 async fn signals_for_reloading_end_neither_an_instance_nor_its_supervisor() {
     let (grid, supervisor) = single("").await;
     let before = supervisor.status().await.unwrap().process_id;
-    let instance = quorate_node::instance::presence::of(&grid.folder().join("instance1/data")).unwrap().0.unwrap().pid;
+    let instance = quorate_supervisor::presence::of(&grid.folder().join("instance1/data")).unwrap().0.unwrap().pid;
     let sent = [(instance, "HUP"), (instance, "USR2")]
         .into_iter()
         .chain(["HUP", "USR1", "USR2"].map(|name| (supervisor.pid(), name)));

@@ -7,12 +7,15 @@
 //! Server code must open sockets and start threads through this crate. `tests/tests/tidy.rs` checks that.
 
 mod net;
+mod pending;
 pub mod simulation;
 
 use std::num::NonZeroUsize;
+use std::pin::Pin;
 use std::time::Duration;
 
 pub use net::{Listener, Socket};
+pub use pending::PendingConnections;
 use simulation::installed;
 use tokio::task::JoinHandle;
 
@@ -45,6 +48,12 @@ pub fn block_for(time: Duration) {
         None => std::thread::sleep(time),
         Some(simulator) => simulator.suspend(time),
     }
+}
+
+/// Sleeps on the runtime's clock. Unlike tokio's own sleep, it also ends in a task that has used up its cooperative
+/// budget, as a statement does that never waits.
+pub fn sleep(duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(tokio::task::coop::unconstrained(tokio::time::sleep(duration)))
 }
 
 /// The number of cores that the process may use. It is fixed in a simulation, so that a seed replays on any machine.

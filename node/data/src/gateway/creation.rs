@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_backup::{Destination as _, Error as BackupError, Origin, Record, Source as _};
-use quorate_gateway::TokioTimer;
 use quorate_management::model::options::RequestId;
 use quorate_sql::board::SessionDefault;
 use quorate_sql::catalog::{Rights, oids};
@@ -128,7 +127,7 @@ impl Database {
         statements.extend(grantees.map(|role| format!("REVOKE ALL ON DATABASE {quoted} FROM {}", quote_ident(role))));
 
         let environment = Environment {
-            timer: Arc::new(TokioTimer),
+            timer: Arc::new(quorate_platform::sleep),
             process_id: 0,
             startup_parameters: Vec::new(),
             work_memory: 0,

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_gateway::TokioTimer;
 use quorate_levels::Feature;
 use quorate_management::service::SlotReport;
 use quorate_sql::error::Error;
@@ -48,7 +47,8 @@ fn leads_feed(database: &DatabaseState, set: SetId) -> bool {
 
 /// Never returns.
 pub(crate) async fn keep_maintaining(database: Arc<DatabaseState>) {
-    let feed = Feed::new(Arc::new(Database::with_tasks(database.clone(), Vec::new())), Arc::new(TokioTimer));
+    let feed =
+        Feed::new(Arc::new(Database::with_tasks(database.clone(), Vec::new())), Arc::new(quorate_platform::sleep));
     let (mut maintenance, mut removed) = (Maintenance::default(), BTreeMap::<SetId, (Instant, u64)>::new());
     loop {
         quorate_raft::beat(INTERVAL).await;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_gateway::TokioTimer;
 use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::Isolation;
 use quorate_management::model::durability::Attempt;
@@ -43,7 +42,7 @@ pub struct Database {
 /// A session for work that the instance does without a client.
 pub(crate) fn own_session(database: &Arc<DatabaseState>, access: Access) -> Result<Session, Error> {
     let environment = Environment {
-        timer: Arc::new(TokioTimer),
+        timer: Arc::new(quorate_platform::sleep),
         process_id: 0,
         startup_parameters: Vec::new(),
         work_memory: OWN_WORK_MEMORY,

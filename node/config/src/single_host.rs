@@ -1,5 +1,4 @@
-//! The configuration file of an instance that shares one machine with the others, as the demo and the test harness write it.
-//! The keys are those of `quorate start --config`; this is the only place that writes them.
+//! Writes the configuration file of an instance that shares one machine with the others, for the demo and the tests.
 
 use std::path::PathBuf;
 
