@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 
 use crate::board::{Board, locked as lock};
 use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};

@@ -10,7 +10,7 @@ mod transaction;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use async_trait::async_trait;
+use quorate_async_trait::async_trait;
 
 use snapshot::Snapshot;
 pub(crate) use transaction::wrap;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use futures::FutureExt as _;
 use futures::executor::block_on;
+use quorate_async_trait::async_trait;
 use quorate_sql::catalog::{Column, Table, testing};
 use quorate_sql::error::Error;
 use quorate_sql::key;

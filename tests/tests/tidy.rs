@@ -8,6 +8,7 @@ use std::process::Command;
 /// Which of our crates may depend on which, directly. What is not listed is forbidden, so that a new edge is a decision.
 /// Only `node` joins what the others keep apart; nothing depends on `tests`.
 const EDGES: &[(&str, &[&str], &str)] = &[
+    ("quorate-async-trait", &[], "a macro is built for the host, before everything else"),
     ("quorate-budget", &[], "memory and time are counted without knowing what they are for"),
     ("quorate-levels", &[], "one table says which feature level each feature needs"),
     ("quorate-platform", &[], "sockets and threads know nothing of their users"),
@@ -233,7 +234,10 @@ fn crates_depend_on_each_other_only_as_drawn() {
         };
         for dependency in package["dependencies"].as_array().unwrap() {
             let on = dependency["name"].as_str().unwrap();
-            if on.starts_with("quorate-") && dependency["kind"] != "dev" && !allowed.contains(&on) {
+            let is_allowed = allowed.contains(&on) || on == "quorate-async-trait";
+            if on == "async-trait" {
+                offences.push(format!("{name} → {on}: use quorate-async-trait, which compiles much faster"));
+            } else if on.starts_with("quorate-") && dependency["kind"] != "dev" && !is_allowed {
                 offences.push(format!("{name} → {on}: {reason}"));
             }
         }

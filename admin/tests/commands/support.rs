@@ -108,7 +108,7 @@ fn alone() -> PortError {
     PortError::Failed("there are no other processes".to_owned())
 }
 
-#[tonic::async_trait]
+#[quorate_async_trait::async_trait]
 impl Port for Group {
     async fn connect(
         &self,
@@ -430,7 +430,7 @@ pub fn run(line: &str) -> Ended {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_async_trait::async_trait]
 impl BackupPort for Group {
     async fn epochs(&self, _: &Database) -> Result<pb::DbEpochsReply, String> {
         Err(alone().to_string())

@@ -24,7 +24,7 @@ mod take;
 mod tests;
 mod upload;
 
-use async_trait::async_trait;
+use quorate_async_trait::async_trait;
 
 pub use error::Error;
 pub use expiry::{Keep, Losses};

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_async_trait::async_trait;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::manifest::{Chunk, Manifest, Name, Record};

@@ -26,8 +26,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};

@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use quorate_backup::{
     Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
 };

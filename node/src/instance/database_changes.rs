@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::{BoxFuture, join_all};
+use quorate_async_trait::async_trait;
 use quorate_management::commands::databases::{Change, Definition};
 use quorate_management::model::Isolation;
 use quorate_management::model::{Outcome, options as recorded};

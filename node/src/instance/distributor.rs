@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use quorate_data::Database;
 use quorate_levels::Feature;
 use quorate_management::commands::distribution::Change;

@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use quorate_async_trait::async_trait;
 use quorate_management::model::backup::{self, BackupLocation};
 use quorate_management::model::descriptor::GridDescriptor;
 use quorate_management::model::distribution::Progress;

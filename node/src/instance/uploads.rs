@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use quorate_backup::{Assignment, Error, Replicas, Repository, Uploaded};
 use quorate_data::Database;
 use quorate_management::DatabaseNumber;

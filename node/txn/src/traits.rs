@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use tokio::sync::oneshot;
 
 use crate::clock::Timestamp;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use quorate_txn::clock::{Clock, SystemTimeSource, Timestamp};
 use quorate_txn::coordinator::{
     Config, Coordinator, Options, Page, ReadAhead, ReadAheadExtent, ScanProgram, ScanRange, SetReads, Transaction,

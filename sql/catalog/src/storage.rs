@@ -20,8 +20,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 
 pub use blocks::Block;
 pub use blocks::SequenceBlocks;

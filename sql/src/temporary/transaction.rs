@@ -7,8 +7,8 @@ use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 
 use super::{Snapshot, TemporaryStore};
 use crate::catalog::temporary::IDS;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_sql::catalog::{Catalog, Sequence, Table};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;

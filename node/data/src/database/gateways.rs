@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::CallError;
 use quorate_sql::board::Board;

@@ -12,9 +12,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
+use quorate_async_trait::async_trait;
 use quorate_backup::{self as backup, Chain, Destination, Error, Origin, Record, Source, View};
 use quorate_levels::Feature;
 use quorate_sql::catalog::Description;

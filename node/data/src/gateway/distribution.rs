@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Description, Distribution, Table};

@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Buf, BufMut, Bytes};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use quorate_async_trait::async_trait;
 use quorate_management::model::id_of;
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};

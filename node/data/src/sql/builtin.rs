@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use quorate_async_trait::async_trait;
 use quorate_levels::FeatureLevel;
 use quorate_sql::catalog::{Catalog, Roles, RolesChange};
 use quorate_sql::databases::DatabaseInfo;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_async_trait::async_trait;
 use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::Isolation;
 use quorate_management::model::durability::Attempt;

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use quorate_async_trait::async_trait;
 use quorate_files::{about, may_exist, replace_file};
 use quorate_raft::{Committed, Group, MachineFailed, StateMachine};
 use quorate_txn::clock::{Clock, Timestamp};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+use quorate_async_trait::async_trait;
 use quorate_proto::admin as pb;
 use thiserror::Error;
-use tonic::async_trait;
 use tonic::transport::{Channel, Endpoint};
 
 use super::live::LiveView;

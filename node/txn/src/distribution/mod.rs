@@ -13,8 +13,8 @@ mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 
 pub use map::{Map, Member, Slot};
 pub use mover::{Goal, Mover};

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 
 use super::locks::OUTCOME_PATIENCE;

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use tokio::sync::Semaphore;
 
 use super::rng::Rng;

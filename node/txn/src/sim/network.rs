@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

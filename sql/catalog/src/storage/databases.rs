@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::future::BoxFuture;
+use quorate_async_trait::async_trait;
 
 use super::{Database, Isolation};
 use crate::databases::DatabaseInfo;

@@ -1,7 +1,7 @@
 //! The gateways of a database as their sessions reach each other. Nothing that is promised rests on an answer's arriving.
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 
 use crate::board::Board;
 

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_async_trait::async_trait;
 use quorate_sql::catalog::{Distribution, SLOTS, Table};
 use quorate_sql::error::Error;
 use quorate_sql::sampling::{Probe, Source};

@@ -124,7 +124,7 @@ mod tests {
     /// An element that has applied the log up to this index.
     struct Follower(LogIndex);
 
-    #[async_trait::async_trait]
+    #[quorate_async_trait::async_trait]
     impl LocalReads for Follower {
         fn applied(&self) -> LogIndex {
             self.0

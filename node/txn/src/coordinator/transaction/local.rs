@@ -86,7 +86,7 @@ mod tests {
     use std::sync::atomic::AtomicBool;
     use std::time::Duration;
 
-    use async_trait::async_trait;
+    use quorate_async_trait::async_trait;
 
     use super::*;
     use crate::clock::{Clock, SystemTimeSource};

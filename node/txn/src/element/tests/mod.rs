@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 
 use super::{Breaks, Options, ReplicaSet};
 use crate::apply::AppliedEntry;

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_async_trait::async_trait;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
