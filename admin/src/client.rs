@@ -4,6 +4,8 @@
 //! never sent a second time. A request that could not be sent, or was answered by "nothing was decided", goes to the next instance. So does one that was
 //! sent to a port for SQL, where nobody can have taken it.
 
+mod identity;
+
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::time::Duration;

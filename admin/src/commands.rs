@@ -110,6 +110,9 @@ struct Session {
 
 impl Session {
     async fn run(&self, command: &Command) -> Result<Exit, Failure> {
+        if !matches!(command, Command::Version) {
+            self.grid.refuse_several_grids().await?;
+        }
         match command {
             Command::GridCreate { name, k } => self.grid_create(name, *k).await,
             Command::GridSecure { superuser, password_file } => {

@@ -16,6 +16,7 @@ use rand::distr::{Alphanumeric, SampleString as _};
 
 use crate::config::bootstrap::ISOLATION_LEVELS;
 use crate::config::{Address, Config};
+use crate::management::bootstrap_mark::DIRECTORY as MARKS;
 
 const SQL_PORT: u16 = 7500;
 const PEER_PORT: u16 = 7510;
@@ -69,7 +70,7 @@ impl InitArgs {
     }
 
     fn managers(&self) -> Vec<String> {
-        // Also both of two hosts: a sole manager that has lost its data would create a new grid.
+        // Also both of two hosts: a sole manager asks no other instance before it creates a grid.
         self.hosts.iter().take(self.k().max(3) as usize).map(|host| Address::new(host, PEER_PORT).to_string()).collect()
     }
 
@@ -131,7 +132,7 @@ if grep -q '^ *host *=' quorate.toml && ! {{ has 'host = "{host}"' && has 'grid 
     exit 1
 fi
 put() {{ [ -e "$1" ] || {{ cat >"$1.new"; chown quorate: "$1.new"; mv "$1.new" "$1"; }}; }}
-install -d -o quorate -g quorate -m 0700 certificates
+install -d -o quorate -g quorate -m 0700 certificates {MARKS}
 {files}has 'host = "{host}"' || cat >>quorate.toml <<'END OF FILE'
 
 {keys}END OF FILE

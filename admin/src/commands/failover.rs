@@ -94,11 +94,14 @@ impl Session {
         let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
         let rows: Vec<_> =
             reply.findings.iter().map(|it| vec![it.instance.clone(), it.key.clone(), it.text.clone()]).collect();
+        let mut warnings = silences(&reply.silent);
+        warnings.extend(reply.warnings.iter().map(|warning| format!("  Warning: {warning}\n")));
+        let verdict = if reply.warnings.is_empty() { "correct" } else { "valid but risky" };
         self.print(&reply, || match rows.len() {
-            0 => format!("Configuration: correct on {} instances\n{}", reply.checked, silences(&reply.silent)),
+            0 => format!("Configuration: {verdict} on {} instances\n{warnings}", reply.checked),
             _ => {
                 let table = table::render(&[text("Instance"), text("Key"), text("Problem")], &rows);
-                format!("Configuration: the following keys are incorrect\n{}\n{table}", silences(&reply.silent))
+                format!("Configuration: the following keys are incorrect\n{warnings}\n{table}")
             }
         })?;
         if rows.is_empty() {

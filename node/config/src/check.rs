@@ -60,6 +60,20 @@ pub async fn together(all: &mut [Checked]) {
     }
 }
 
+/// The warnings about configurations that are valid, but risky in a grid of this many instances.
+#[must_use]
+pub fn warnings(all: &[Checked], instances: usize) -> Vec<String> {
+    let alone = all.iter().filter(|own| instances > 1 && own.config.as_ref().is_some_and(Config::bootstraps_alone));
+    let warning = |own: &Checked| {
+        format!(
+            "{} could create a second grid alone, because it has bootstrap_k and its management_peers names only \
+             itself. Add the other management instances, or remove the bootstrap_ keys",
+            own.label
+        )
+    };
+    alone.map(warning).collect()
+}
+
 async fn unresolved((key, address): (&'static str, &Address)) -> Option<(&'static str, String)> {
     let found = tokio::time::timeout(LOOK_UP_MAX, tokio::net::lookup_host(address.to_string())).await;
     let is_known = found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
@@ -161,7 +175,11 @@ pub async fn files(files: &[PathBuf]) -> anyhow::Result<String> {
         lines.is_empty(),
         "the following keys are incorrect; for all keys, see: quorate start --help{lines}"
     );
-    Ok(format!("Configuration: correct on {} instances", all.len()))
+    let warnings = warnings(&all, all.len());
+    let verdict = if warnings.is_empty() { "correct" } else { "valid but risky" };
+    let mut text = format!("Configuration: {verdict} on {} instances", all.len());
+    text.extend(warnings.iter().map(|warning| format!("\n  Warning: {warning}")));
+    Ok(text)
 }
 
 #[cfg(test)]

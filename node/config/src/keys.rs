@@ -277,7 +277,8 @@ pub const KEYS: &[Key] = &[
         default: None,
         help: "Create the grid automatically, with this many copies of every row\n\
                Needs the key grid. The first of the management_peers creates it once all of them run and belong to\n\
-               no grid. Give all instances the same bootstrap keys. Default: wait for `quorate-admin gridCreate`.",
+               no grid, unless one of them has belonged to it before. Give all instances the same bootstrap keys.\n\
+               Default: wait for `quorate-admin gridCreate`.",
         set: |draft, value| value.count(u32::MAX).map(|k| draft.bootstrap.k = Some(k)),
     },
     Key {

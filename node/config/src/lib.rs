@@ -317,6 +317,12 @@ impl Config {
         self.roles.contains(&role)
     }
 
+    /// Whether it creates a grid on an empty data directory without asking another instance.
+    #[must_use]
+    pub fn bootstraps_alone(&self) -> bool {
+        self.bootstrap.k.is_some() && self.management_peers == std::slice::from_ref(&self.peer_address)
+    }
+
     /// Rules that concern several keys, or the size of one.
     fn validate(&self, wrong: &mut Vec<(&'static str, String)>) {
         let mut rule = |key, holds: bool, what: String| {

@@ -1,11 +1,14 @@
 //! Forms a grid from the `bootstrap_` keys: creates it, secures it, and creates its first database.
 //!
 //! Only the first of the `management_peers` creates the grid, and only while all of them answer that they belong to
-//! none. So two lost data directories of three never give a second grid. The later steps belong to whichever instance
-//! is the active manager.
+//! none. So two lost data directories of three never give a second grid. It also never creates a grid that has existed
+//! before: none of the peers may have a [bootstrap mark](crate::management::bootstrap_mark), and no member of a running
+//! grid may be connecting to it. Only `gridCreate` overrides that. The later steps belong to whichever instance is the
+//! active manager.
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_management::commands::databases::{self, Definition};
@@ -14,15 +17,23 @@ use quorate_management::model::Isolation;
 use quorate_management::model::roles::Secret;
 use quorate_management::planning::bootstrap::{self, Step, Wanted};
 use quorate_management::service::Port as _;
-use quorate_management::{Command, Model};
+use quorate_management::{Command, Model, Refused};
 use quorate_txn::failpoint;
 
+use super::directory::Membership;
 use super::port::OperatorPort;
 use crate::config::Config;
 use crate::management::group::now_ms;
 
 const AFTER_STEP: &str = "bootstrap.after_step";
 const VERIFIER_PREFIX: &str = "SCRAM-SHA-256$";
+
+/// How long a running grid gets to connect to an instance that has lost its data and its mark.
+const LISTEN_FIRST: Duration = Duration::from_secs(1);
+
+/// If this environment variable is set, the grid is created only by `gridCreate`. The Helm chart sets it, because its
+/// pods keep nothing outside their volumes. It is no key, so that the chart also runs images that do not know it.
+const AWAIT_GRID_CREATE: &str = "QUORATE_AWAIT_GRID_CREATE";
 
 /// This instance's part in the bootstrap.
 pub(super) struct Bootstrap {
@@ -31,13 +42,19 @@ pub(super) struct Bootstrap {
     verifier: Option<Result<String, String>>,
 }
 
-fn wanted(config: &Config) -> Wanted {
-    Wanted { password: config.bootstrap.password_file.is_some(), database: config.bootstrap.database.is_some() }
+fn wanted(config: &Config, membership: &Membership) -> Wanted {
+    let database = config.bootstrap.database.is_some() && !membership.replaces_lost_grid;
+    Wanted { password: config.bootstrap.password_file.is_some(), database }
 }
 
 /// Whether this configuration asks for a step that the grid has not completed.
-pub(super) fn is_unfinished(config: &Config, model: &Model) -> bool {
-    config.bootstrap.k.is_some() && bootstrap::next(model, wanted(config)).is_some()
+pub(super) fn is_unfinished(config: &Config, membership: &Membership, model: &Model) -> bool {
+    config.bootstrap.k.is_some() && bootstrap::next(model, wanted(config, membership)).is_some()
+}
+
+/// Whether only `gridCreate` creates the grid, although `bootstrap_k` is set.
+pub(super) fn awaits_grid_create() -> bool {
+    std::env::var_os(AWAIT_GRID_CREATE).is_some_and(|value| !value.is_empty())
 }
 
 /// The verifier for the first line of a file, which may be one already.
@@ -64,6 +81,9 @@ impl Bootstrap {
 
     /// Returns when the bootstrap has finished. Until then it logs each new obstacle, and retries.
     pub(super) async fn run(self, port: Arc<OperatorPort>) {
+        if !port.is_member() {
+            tokio::time::sleep(LISTEN_FIRST).await;
+        }
         let mut logged = String::new();
         loop {
             let running = port.running.borrow().clone();
@@ -72,11 +92,11 @@ impl Bootstrap {
                 Some(running) => {
                     let orders = running.seat.orders();
                     let model = orders.as_ref().and_then(|orders| orders.model.as_ref());
-                    if model.is_some_and(|model| !is_unfinished(&self.config, model)) {
+                    if model.is_some_and(|model| !is_unfinished(&self.config, &running.membership, model)) {
                         return;
                     }
                     let is_active = running.seat.member().is_some_and(|member| member.group().term().is_some());
-                    if is_active { self.take_step(&port).await } else { Ok(()) }
+                    if is_active { self.take_step(&port, &running.membership).await } else { Ok(()) }
                 }
             };
             if let Err(obstacle) = done.map_err(|error| format!("{error:#}"))
@@ -94,19 +114,37 @@ impl Bootstrap {
         if let (Some(name), Some(k)) = (&self.config.grid, self.config.bootstrap.k)
             && is_first
             && !port.is_member()
+            && !awaits_grid_create()
         {
-            port.create_grid(name.clone(), k).await?;
+            let founders = port.founding.gather(&port.peers, name).await.map_err(anyhow::Error::msg)?;
+            anyhow::ensure!(
+                founders.former_members.is_empty(),
+                "grid {name} is not created again, because these instances have belonged to it: {}. {}",
+                founders.former_members.join(", "),
+                Refused::EmptyDirectory.hint()
+            );
+            if let Some(caller) = port.peers.early_caller() {
+                anyhow::bail!(
+                    "grid {name} is not created, because instance {} of the running grid {} expects a member at this \
+                     address. {}",
+                    caller.instance,
+                    caller.grid,
+                    Refused::EmptyDirectory.hint()
+                );
+            }
+            port.create_grid_of(founders, name.clone(), k).await?;
             tracing::info!(grid = name, "grid created");
             failpoint::hit(AFTER_STEP);
         }
         Ok(())
     }
 
-    async fn take_step(&self, port: &OperatorPort) -> anyhow::Result<()> {
+    async fn take_step(&self, port: &OperatorPort, membership: &Membership) -> anyhow::Result<()> {
         let (keys, at_ms) = (&self.config.bootstrap, now_ms());
         // Not the last known model: a new manager may not have applied an operator's password yet.
         let model = port.read().await?;
-        let command = match (bootstrap::next(&model, wanted(&self.config)), &self.verifier, &keys.database) {
+        let command = match (bootstrap::next(&model, wanted(&self.config, membership)), &self.verifier, &keys.database)
+        {
             _ if model.grid.is_none() => return Ok(()),
             (Some(Step::Secure), Some(verifier), _) => {
                 let verifier = Secret(verifier.clone().map_err(anyhow::Error::msg)?);

@@ -376,7 +376,10 @@ impl State {
         let (message, hint) = if self.closed {
             ("the instance is shutting down", "Connect to another instance.")
         } else if self.surroundings.is_none() && !self.member {
-            ("this instance does not belong to a grid yet", "Create one with quorate-admin gridCreate.")
+            (
+                "this instance does not belong to a grid yet",
+                "A new grid needs quorate-admin gridCreate. If this instance had data, see quorate-admin dbStatus.",
+            )
         } else if !self.informed {
             (
                 "this instance is starting and does not know its databases yet",

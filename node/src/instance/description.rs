@@ -107,6 +107,7 @@ mod tests {
             founders,
             level: 1,
             later_managers: Vec::new(),
+            replaces_lost_grid: false,
         });
         identity.spec = Some(known);
         unchanged(&first, &identity).expect("nothing has changed");

@@ -120,6 +120,10 @@ pub struct Membership {
     /// The managers when this instance joined, with their addresses, as far as `founders` does not tell.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_managers: Vec<(u32, String)>,
+    /// Its founders had belonged to an earlier grid of this name. It gets no `bootstrap_database`, which would block
+    /// `gridRestore`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_lost_grid: bool,
 }
 
 impl Membership {
@@ -501,6 +505,7 @@ mod tests {
             founders: Vec::new(),
             level: 1,
             later_managers: Vec::new(),
+            replaces_lost_grid: false,
         };
         start(folder.path(), Some(grid));
         let told = folder.path().join("told");

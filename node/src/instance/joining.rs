@@ -1,4 +1,5 @@
-//! An instance that belongs to no grid asks to be let into that of its `management_peers`.
+//! An instance that belongs to no grid asks to be let into that of its `management_peers`, or of the managers that its
+//! bootstrap mark names.
 //!
 //! It asks for as long as nobody answers. A refusal ends the start, with its remedy. With `rebuild_if_empty`, the
 //! refusal that its name is taken makes it ask for the replacement of that instance instead.
@@ -35,7 +36,7 @@ impl Instance {
         let (mut missed, mut told, mut said) = (0, false, HashSet::new());
         loop {
             let mut counted = false;
-            for address in self.config.management_peers.iter().map(ToString::to_string) {
+            for address in self.contacts(port).await {
                 if !self.spec.management {
                     if let Some(membership) = self.ask_in(port, &address, &mut said).await? {
                         return Ok(membership);
@@ -63,7 +64,16 @@ impl Instance {
             // Not before the peers were asked: where there is a grid, another one is not the way out.
             if missed == 0 && !std::mem::replace(&mut told, true) {
                 let InstanceSpec { sql_address: sql, peer_address: admin, management, .. } = &self.spec;
-                if *management && self.config.bootstrap.k.is_some() {
+                if let Some(mark) = port.founding.mark().path() {
+                    tracing::warn!(
+                        data = %self.config.data.display(),
+                        mark = %mark.display(),
+                        "this instance has belonged to its grid, but its data directory is empty. {}",
+                        Refused::EmptyDirectory.hint()
+                    );
+                } else if *management && self.config.bootstrap.k.is_some() && super::bootstrap::awaits_grid_create() {
+                    tracing::info!(sql, admin, "this instance belongs to no grid yet and waits for gridCreate");
+                } else if *management && self.config.bootstrap.k.is_some() {
                     tracing::info!(
                         sql,
                         admin,
@@ -85,6 +95,19 @@ impl Instance {
             }
             tokio::time::sleep(JOIN_AGAIN).await;
         }
+    }
+
+    /// The `management_peers`, and then the managers of the bootstrap mark that are still in the configured grid.
+    async fn contacts(&self, port: &OperatorPort) -> Vec<String> {
+        let mut contacts = Vec::from_iter(self.config.management_peers.iter().map(ToString::to_string));
+        let former = port.founding.mark().managers().into_iter().filter(|address| !contacts.contains(address));
+        let asked = former.map(|address| async move {
+            let greeting = founding::hello(&self.peers, &address).await.ok()?;
+            (greeting.grid == self.config.grid).then_some(address)
+        });
+        let members = futures::future::join_all(asked).await;
+        contacts.extend(members.into_iter().flatten());
+        contacts
     }
 
     /// Asks to be let into the grid at an address; `None` if it is worth asking again.

@@ -86,7 +86,11 @@ impl Observed {
         if running.peers.is_impaired() && running.peers.lossy().len() >= 2 {
             return Err("large packets between it and most other instances are lost");
         }
-        if orders.model.as_ref().is_some_and(|model| super::bootstrap::is_unfinished(&self.config, model)) {
+        if orders
+            .model
+            .as_ref()
+            .is_some_and(|model| super::bootstrap::is_unfinished(&self.config, &running.membership, model))
+        {
             return Err("the bootstrap of the grid has not finished");
         }
         Ok((running, orders))

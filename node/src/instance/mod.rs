@@ -63,6 +63,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::config::{Config, PeerTls};
 use crate::management::agent::{self, Agent};
+use crate::management::bootstrap_mark::BootstrapMark;
 use crate::management::founding::{self, Founding};
 use crate::management::kept::{KeptOrders, OnOrders};
 use crate::management::seat::{self, Seat};
@@ -223,7 +224,9 @@ impl Instance {
         let for_calls = self.credentials.clone().filter(|_| self.config.peer_tls >= PeerTls::Prefer);
         for_calls.iter().for_each(|credentials| self.peers.use_tls(credentials.clone()));
         let management_peers = self.config.management_peers.iter().map(ToString::to_string).collect();
-        let (founding, founded) = Founding::waiting(self.spec.clone(), self.config.grid.clone(), management_peers);
+        let mark = Arc::new(BootstrapMark::of(&self.config));
+        let (founding, founded) =
+            Founding::waiting(self.spec.clone(), self.config.grid.clone(), management_peers, mark);
         self.peers.register(founding::SERVICE, Arc::new(founding::Receiver(founding.clone())));
         let port = Arc::new(OperatorPort {
             peers: self.peers.clone(),
@@ -390,6 +393,8 @@ impl Instance {
         self.tasks
             .spawn(self.stop.now.clone().run_until_cancelled_owned(failovers.clone().keep(raft.watch_failovers())));
         let seat = self.start_management(&raft, &membership, &orders, identity).await?;
+        let marking = founding.mark().clone().maintain(seat.clone());
+        self.managing.spawn(self.stop.now.clone().run_until_cancelled_owned(marking));
         let elements = self.start_elements(&raft, &membership, incarnation)?;
         founding.joined(membership.clone(), &seat);
         let (roles, runtime) = (self.databases.known_roles(), tokio::runtime::Handle::current());
@@ -412,6 +417,8 @@ impl Instance {
             databases: self.databases.clone(),
             credentials: self.credentials.clone(),
             supervisor: self.config.supervision.reached_at().map(ToString::to_string),
+            mark: founding.mark().clone(),
+            bootstraps_alone: self.config.bootstraps_alone(),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
         self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.databases.clone().watch_reach()));

@@ -28,7 +28,7 @@ use super::databases::KnownDatabases;
 use super::directory::{DataDirectory, Membership};
 use super::{backups, inquiry, verify};
 use crate::config::check::{self, Checked};
-use crate::management::founding::{self, Founding};
+use crate::management::founding::{self, Founders, Founding};
 use crate::management::group::{ManagementGroup, now_ms};
 
 /// How long the first election of a new grid may take.
@@ -58,12 +58,67 @@ impl OperatorPort {
 
     /// What runs, or why nothing does.
     fn in_grid(&self) -> Result<Arc<Running>, PortError> {
-        self.running().ok_or_else(|| if self.is_member() { not_running() } else { Refused::NoGrid.into() })
+        self.running().ok_or_else(|| if self.is_member() { not_running() } else { self.no_grid().into() })
+    }
+
+    /// The refusal of an instance that is in no grid.
+    fn no_grid(&self) -> Refused {
+        let was_member = self.founding.mark().path().is_some() || self.peers.early_caller().is_some();
+        if was_member { Refused::EmptyDirectory } else { Refused::NoGrid }
     }
 
     /// Whether the instance is in a grid, which it may have joined since it was started.
     pub(super) fn is_member(&self) -> bool {
         self.member || self.founding.is_member()
+    }
+
+    /// Makes a grid of these instances, which are numbered from 1 in their order.
+    pub(super) async fn create_grid_of(
+        &self,
+        founders: Founders,
+        name: String,
+        k: u32,
+    ) -> Result<Arc<Model>, PortError> {
+        let Founders { instances, level, former_members } = founders;
+        let membership = Membership {
+            uuid: Uuid::new_v4(),
+            name,
+            k,
+            instance: 0,
+            founders: instances,
+            level,
+            later_managers: Vec::new(),
+            replaces_lost_grid: !former_members.is_empty(),
+        };
+        // The model decides whether such a grid can be; asked before anybody is bound to it.
+        let trial = Command::CreateGrid {
+            uuid: membership.uuid,
+            name: membership.name.clone(),
+            k,
+            instances: membership.founders.clone(),
+            level,
+            at_ms: now_ms(),
+        };
+        Model::default().apply(&trial).map_err(PortError::Refused)?;
+        let own = self.founding.spec().identity;
+        let mut missed = Ok(());
+        for (number, founder) in (1..).zip(&membership.founders) {
+            let membership = Membership { instance: number, ..membership.clone() };
+            if founder.identity != own {
+                // Whoever was told goes on with it, so the others have to hear of it too; who is missed here asks for its place.
+                let told = founding::found(&self.peers, &founder.peer_address, membership).await;
+                missed = missed.and(told.map_err(|error| PortError::Unknown(format!("{error:#}"))));
+            }
+        }
+        let number =
+            (1..).zip(&membership.founders).find(|(_, founder)| founder.identity == own).map(|(number, _)| number);
+        let instance =
+            number.ok_or_else(|| PortError::Failed("this instance is not among its management_peers".into()))?;
+        self.founding.found(Membership { instance, ..membership }).map_err(PortError::Failed)?;
+        missed?;
+        tokio::time::timeout(FOUNDING_MAX, self.founded())
+            .await
+            .map_err(|_| PortError::Unknown("the management group has not elected an active instance in time".into()))?
     }
 
     async fn founded(&self) -> Result<Arc<Model>, PortError> {
@@ -93,14 +148,18 @@ fn not_running() -> PortError {
 impl Port for OperatorPort {
     async fn read(&self) -> Result<Arc<Model>, PortError> {
         let Some(running) = self.running() else {
-            return if self.is_member() { Err(not_running()) } else { Ok(Arc::new(Model::default())) };
+            return match self.no_grid() {
+                _ if self.is_member() => Err(not_running()),
+                Refused::NoGrid => Ok(Arc::new(Model::default())),
+                refused => Err(refused.into()),
+            };
         };
         managing(&running)?.read().await
     }
 
     async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let Some(running) = self.running() else {
-            return if self.is_member() { Err(not_running()) } else { Ok(Err(Refused::NoGrid)) };
+            return if self.is_member() { Err(not_running()) } else { Ok(Err(self.no_grid())) };
         };
         managing(&running)?.decide(command).await
     }
@@ -142,7 +201,8 @@ impl Port for OperatorPort {
         let findings = all.iter().flat_map(|own| {
             own.wrong.iter().cloned().map(|(key, text)| pb::Finding { instance: own.label.clone(), key, text })
         });
-        pb::ConfigCheckReply { checked: all.len() as u32, findings: findings.collect(), silent }
+        let warnings = check::warnings(&all, model.instances.len());
+        pb::ConfigCheckReply { checked: all.len() as u32, findings: findings.collect(), silent, warnings }
     }
 
     fn live(&self) -> LiveView {
@@ -168,39 +228,8 @@ impl Port for OperatorPort {
                 "this instance has no management role; ask one of its management_peers".into(),
             ));
         }
-        // Numbered from 1 in this order.
-        let (founders, level) = self.founding.gather(&self.peers, &name).await.map_err(PortError::Failed)?;
-        let membership =
-            Membership { uuid: Uuid::new_v4(), name, k, instance: 0, founders, level, later_managers: Vec::new() };
-        // The model decides whether such a grid can be; asked before anybody is bound to it.
-        let trial = Command::CreateGrid {
-            uuid: membership.uuid,
-            name: membership.name.clone(),
-            k,
-            instances: membership.founders.clone(),
-            level,
-            at_ms: now_ms(),
-        };
-        Model::default().apply(&trial).map_err(PortError::Refused)?;
-        let own = self.founding.spec().identity;
-        let mut missed = Ok(());
-        for (number, founder) in (1..).zip(&membership.founders) {
-            let membership = Membership { instance: number, ..membership.clone() };
-            if founder.identity != own {
-                // Whoever was told goes on with it, so the others have to hear of it too; who is missed here asks for its place.
-                let told = founding::found(&self.peers, &founder.peer_address, membership).await;
-                missed = missed.and(told.map_err(|error| PortError::Unknown(format!("{error:#}"))));
-            }
-        }
-        let number =
-            (1..).zip(&membership.founders).find(|(_, founder)| founder.identity == own).map(|(number, _)| number);
-        let instance =
-            number.ok_or_else(|| PortError::Failed("this instance is not among its management_peers".into()))?;
-        self.founding.found(Membership { instance, ..membership }).map_err(PortError::Failed)?;
-        missed?;
-        tokio::time::timeout(FOUNDING_MAX, self.founded())
-            .await
-            .map_err(|_| PortError::Unknown("the management group has not elected an active instance in time".into()))?
+        let founders = self.founding.gather(&self.peers, &name).await.map_err(PortError::Failed)?;
+        self.create_grid_of(founders, name, k).await
     }
 
     fn instance(&self) -> InstanceNumber {

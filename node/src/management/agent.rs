@@ -199,6 +199,12 @@ pub struct Report {
     /// Where its supervisor is reached, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supervisor: Option<String>,
+    /// Its configuration creates a grid without asking another instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bootstraps_alone: bool,
+    /// A warning if it cannot write its bootstrap mark.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mark_warning: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -252,6 +258,10 @@ pub struct Agent {
     pub credentials: Option<Arc<quorate_tls::Credentials>>,
     /// Whose address is reported.
     pub supervisor: Option<String>,
+    /// The bootstrap mark, whose failed writes are reported.
+    pub mark: Arc<super::bootstrap_mark::BootstrapMark>,
+    /// See [`Report::bootstraps_alone`].
+    pub bootstraps_alone: bool,
 }
 
 /// Orders on their way to the disk and into effect. Reports go on beside that: they are what tells that a disk hangs.
@@ -352,6 +362,8 @@ impl Agent {
             has_poor_links: self.seat.surroundings.raft.has_poor_links(),
             is_starved: self.seat.surroundings.raft.is_starved(),
             supervisor: self.supervisor.clone(),
+            bootstraps_alone: self.bootstraps_alone,
+            mark_warning: self.mark.warning(),
         };
         self.seat.surroundings.raft.set_unfit(report.disk_hangs || report.elements.is_short_of_room);
         *self.seat.last_report.lock() = Some(report.clone());
@@ -395,6 +407,7 @@ mod tests {
                 founders,
                 level: 1,
                 later_managers: Vec::new(),
+                replaces_lost_grid: false,
             });
             identity.incarnation = incarnation;
             is_superseded(&directory, &identity).expect("readable")

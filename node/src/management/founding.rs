@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::bootstrap_mark::BootstrapMark;
 use super::gathering;
 use super::group::{ManagementGroup, now_ms};
 use super::seat::Seat;
@@ -83,6 +84,8 @@ enum Answer {
         /// Older instances do not say.
         #[serde(default)]
         management_peers: Option<Vec<String>>,
+        #[serde(default)]
+        has_mark: bool,
     },
     Done,
     Joined(Membership),
@@ -111,6 +114,18 @@ pub struct Greeting {
     pub level: FeatureLevel,
     /// Those whom it names, itself included, if it says so.
     pub management_peers: Option<Vec<String>>,
+    /// Its bootstrap mark shows that it has belonged to the grid that it `wants`.
+    pub has_mark: bool,
+}
+
+/// The instances that can create a grid together.
+pub struct Founders {
+    /// In the order of `management_peers`.
+    pub instances: Vec<InstanceSpec>,
+    /// The newest feature level that all their binaries know.
+    pub level: FeatureLevel,
+    /// The names of those that have belonged to an earlier grid of this name.
+    pub former_members: Vec<String>,
 }
 
 /// This instance's part.
@@ -118,6 +133,7 @@ pub struct Founding {
     spec: InstanceSpec,
     wants: Option<String>,
     management_peers: Vec<String>,
+    mark: Arc<BootstrapMark>,
     state: Mutex<State>,
     /// The addresses of management instances that wait for a grid with this one, by their identity, and when they last said so.
     waiting: Mutex<BTreeMap<Uuid, (String, Instant)>>,
@@ -136,10 +152,11 @@ impl Founding {
         spec: InstanceSpec,
         wants: Option<String>,
         management_peers: Vec<String>,
+        mark: Arc<BootstrapMark>,
     ) -> (Arc<Self>, oneshot::Receiver<Membership>) {
         let (found, founded) = oneshot::channel();
         let (state, waiting) = (Mutex::new(State::Waiting(Some(found))), Mutex::default());
-        (Arc::new(Self { spec, wants, management_peers, state, waiting }), founded)
+        (Arc::new(Self { spec, wants, management_peers, mark, state, waiting }), founded)
     }
 
     /// The instance is a member now.
@@ -152,22 +169,33 @@ impl Founding {
         &self.spec
     }
 
+    /// This instance's bootstrap mark.
+    pub fn mark(&self) -> &Arc<BootstrapMark> {
+        &self.mark
+    }
+
     /// What this instance says to whoever asks.
     fn greeting(&self) -> Greeting {
         let grid = match &*self.state.lock() {
             State::Waiting(_) => None,
             State::Member(membership, _) => Some(membership.name.clone()),
         };
-        let management_peers = Some(self.management_peers.clone());
-        Greeting { spec: self.spec.clone(), grid, wants: self.wants.clone(), level: NEWEST_LEVEL, management_peers }
+        let (management_peers, has_mark) = (Some(self.management_peers.clone()), self.mark.path().is_some());
+        Greeting {
+            spec: self.spec.clone(),
+            grid,
+            wants: self.wants.clone(),
+            level: NEWEST_LEVEL,
+            management_peers,
+            has_mark,
+        }
     }
 
-    /// Everybody who is to found a grid of this name with this instance, in the order of its `management_peers`, and the newest feature level that all
-    /// their programs know.
+    /// The instances that are to create a grid of this name, this one included.
     ///
     /// # Errors
     /// Who cannot, and what to do: nobody is bound to anything yet.
-    pub async fn gather(&self, peers: &Peers, name: &str) -> Result<(Vec<InstanceSpec>, FeatureLevel), String> {
+    pub async fn gather(&self, peers: &Peers, name: &str) -> Result<Founders, String> {
         let ask = |address: String| async move {
             // It need not reach itself.
             let greeting =
@@ -184,10 +212,13 @@ impl Founding {
         let (answers, others) = tokio::join!(join_all(named.map(ask)), join_all(others.map(ask)));
         // Of those who named this instance, only they count who still wait.
         let waiting = others.into_iter().filter_map(|(address, greeting)| Some((address, greeting.ok()?))).collect();
-        let level = answers.iter().filter_map(|(_, greeting)| Some(greeting.as_ref().ok()?.level)).min();
-        let founders = gathering::founders(name, &self.spec, answers, waiting)?;
+        let greetings = || answers.iter().filter_map(|(_, greeting)| greeting.as_ref().ok());
+        let level = greetings().map(|greeting| greeting.level).min();
+        let marked = greetings().filter(|greeting| greeting.has_mark);
+        let former_members = marked.map(|greeting| gathering::full_name(&greeting.spec)).collect();
+        let instances = gathering::founders(name, &self.spec, answers, waiting)?;
         let level_max = if quorate_txn::failpoint::holds("grid.level") { NEWEST_LEVEL - 1 } else { NEWEST_LEVEL };
-        Ok((founders, level.unwrap_or(FIRST_LEVEL).min(level_max)))
+        Ok(Founders { instances, level: level.unwrap_or(FIRST_LEVEL).min(level_max), former_members })
     }
 
     /// Whether this instance is in a grid.
@@ -209,12 +240,13 @@ impl Founding {
     }
 
     async fn answer(&self, ask: Ask) -> Result<Answer, String> {
-        let hello = |Greeting { spec, grid, wants, level, management_peers }| Answer::Hello {
+        let hello = |Greeting { spec, grid, wants, level, management_peers, has_mark }| Answer::Hello {
             spec,
             grid,
             wants,
             level,
             management_peers,
+            has_mark,
         };
         match ask {
             Ask::Hello => Ok(hello(self.greeting())),
@@ -352,8 +384,8 @@ async fn ask_active(peers: &Peers, address: &str, wish: &Ask) -> anyhow::Result<
 
 async fn greet(peers: &Peers, address: &str, with: &Ask) -> anyhow::Result<Greeting> {
     match ask(peers, address, with).await? {
-        Answer::Hello { spec, grid, wants, level, management_peers } => {
-            Ok(Greeting { spec, grid, wants, level, management_peers })
+        Answer::Hello { spec, grid, wants, level, management_peers, has_mark } => {
+            Ok(Greeting { spec, grid, wants, level, management_peers, has_mark })
         }
         answer => anyhow::bail!("unexpected answer of the instance at {address}: {answer:?}"),
     }
@@ -419,7 +451,7 @@ mod tests {
         });
         let old = serde_json::json!({ "Hello": { "spec": spec, "grid": null, "wants": null } });
         let answer = serde_json::from_value(old).expect("an older answer");
-        assert!(matches!(answer, Answer::Hello { management_peers: None, .. }), "{answer:?}");
+        assert!(matches!(answer, Answer::Hello { management_peers: None, has_mark: false, .. }), "{answer:?}");
         assert_eq!(serde_json::to_value(Ask::Hello).expect("encodes"), "Hello");
     }
 
@@ -433,6 +465,7 @@ mod tests {
             founders: Vec::new(),
             level: 1,
             later_managers: Vec::new(),
+            replaces_lost_grid: false,
         };
         let early = verdict(Err(Refused::NoGrid), membership());
         assert_eq!(early.unwrap_err(), "the grid is being created");

@@ -6,7 +6,7 @@ use quorate_management::InstanceSpec;
 
 use super::founding::Greeting;
 
-fn full_name(spec: &InstanceSpec) -> String {
+pub(super) fn full_name(spec: &InstanceSpec) -> String {
     format!("{}.{}", spec.host, spec.name)
 }
 
@@ -108,7 +108,14 @@ mod tests {
             management: true,
             single_host: false,
         };
-        Greeting { spec, grid: None, wants: None, level: 1, management_peers: Some(vec![String::new(); 3]) }
+        Greeting {
+            spec,
+            grid: None,
+            wants: None,
+            level: 1,
+            management_peers: Some(vec![String::new(); 3]),
+            has_mark: false,
+        }
     }
 
     /// What comes of three instances of which the third is changed, seen from the first.

@@ -497,8 +497,16 @@ mod tests {
             machine: machine.clone(),
         };
         let group = host.start_group(options).await.expect("started");
-        let membership =
-            Membership { uuid, name, k: 1, instance: 1, founders: Vec::new(), level: 1, later_managers: Vec::new() };
+        let membership = Membership {
+            uuid,
+            name,
+            k: 1,
+            instance: 1,
+            founders: Vec::new(),
+            level: 1,
+            later_managers: Vec::new(),
+            replaces_lost_grid: false,
+        };
         let orders = KeptOrders::recall(1, directory).expect("there are none");
         let member = ManagementGroup::new(group, machine, peers.clone(), membership, Generation::default(), orders);
         let outcome = member.propose_in(1, Command::Topology { change: Change::Cancel, at_ms: 0 }).await;

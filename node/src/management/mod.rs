@@ -2,9 +2,11 @@
 //!
 //! `machine` is the replicated state, `group` its running member and what it hears of the instances, `agent` the conversation of every instance with the active
 //! one, `founding` how instances that belong to no grid yet come to one, `gathering` who may found one together. `kept` holds the newest orders,
-//! `seat` runs a member while they say so, `survey` finds newer ones where no manager brings them.
+//! `seat` runs a member while they say so, `survey` finds newer ones where no manager brings them. `bootstrap_mark`
+//! remembers outside the data directory that the instance has belonged to a grid.
 
 pub mod agent;
+pub mod bootstrap_mark;
 pub mod founding;
 mod gathering;
 pub mod group;

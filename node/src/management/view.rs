@@ -60,6 +60,14 @@ pub fn view(
         slow_disks: recent().filter(|(_, heard)| heard.report.is_disk_slow).map(|(instance, _)| *instance).collect(),
         poor_links: recent().filter(|(_, heard)| heard.report.has_poor_links).map(|(instance, _)| *instance).collect(),
         starved: recent().filter(|(_, heard)| heard.report.is_starved).map(|(instance, _)| *instance).collect(),
+        bootstrap_alone: heard
+            .iter()
+            .filter(|(_, heard)| heard.report.bootstraps_alone)
+            .map(|(instance, _)| *instance)
+            .collect(),
+        mark_warnings: recent()
+            .filter_map(|(instance, heard)| Some((*instance, heard.report.mark_warning.clone()?)))
+            .collect(),
         now_ms: now_ms(),
         active: None,
         unreachable,

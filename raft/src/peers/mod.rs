@@ -152,6 +152,8 @@ pub(crate) struct Shared {
     latencies: latency::Latencies,
     /// Places for those who belong to no grid.
     strangers: Semaphore,
+    /// The member of a grid that last connected while this instance belonged to none, and when.
+    early_caller: Mutex<Option<(Identity, tokio::time::Instant)>>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     runtime: OnceLock<tokio::runtime::Handle>,
@@ -215,6 +217,7 @@ impl Peers {
                 findings: Findings::default(),
                 latencies: latency::Latencies::default(),
                 strangers: Semaphore::new(strangers::AT_ONCE_MAX),
+                early_caller: Mutex::default(),
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
                 runtime: OnceLock::new(),
@@ -394,6 +397,12 @@ impl Peers {
     /// One call over a connection of its own to an address, before instances have numbers.
     pub async fn call_address(&self, address: &str, service: ServiceId, message: Bytes) -> Result<Bytes, io::Error> {
         strangers::call(&self.shared, address, service, message).await
+    }
+
+    /// A member of a grid that has lately taken this instance for a member too, although it belongs to no grid. A
+    /// running member repeats that several times a second.
+    pub fn early_caller(&self) -> Option<Identity> {
+        self.shared.early_caller.lock().filter(|(_, at)| at.elapsed() < SILENCE_MAX).map(|(caller, _)| caller)
     }
 
     /// The peers whose machine answers that nobody listens at their address: their process has ended. A machine that is cut off or off

@@ -51,6 +51,12 @@ pub(super) async fn serve(
             Ok(place) => Ok((hello, Some(place))),
             Err(_) => Err("too many connections from instances that have not joined the grid: try again".to_owned()),
         },
+        Ok(hello) if own.grid.is_nil() => {
+            if !hello.from.grid.is_nil() {
+                *shared.early_caller.lock() = Some((hello.from, Instant::now()));
+            }
+            Err(NO_GRID.to_owned())
+        }
         Ok(hello) => match refuse(&own, &hello).or_else(|| shared.acquaintances.objection_to_silent(hello.from)) {
             Some(refusal) => Err(refusal),
             None => Ok((hello, None)),
@@ -147,9 +153,6 @@ impl Visits {
 }
 
 fn refuse(own: &Identity, hello: &Hello) -> Option<String> {
-    if own.grid.is_nil() {
-        return Some(NO_GRID.into());
-    }
     if hello.from.grid != own.grid {
         return Some(format!("this instance belongs to grid {}, not to {}", own.grid, hello.from.grid));
     }

@@ -187,6 +187,7 @@ async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
     let modes =
         machines.run("alpha", "stat -c '%a %U' /etc/quorate /etc/quorate/certificates/tls.key /var/lib/quorate").await;
     assert_eq!(modes.unwrap(), "750 root\n600 quorate\n700 quorate\n");
+    machines.run("alpha", "test -e /etc/quorate/bootstrapped/quorate.grid1").await.unwrap();
     machines
         .run("alpha", "dpkg -L quorate | grep -c 'quorate-start.1.gz\\|completions/quorate-admin$' | grep -x 2")
         .await
@@ -224,13 +225,14 @@ fn a_purge_disables_the_template_units_and_keeps_the_data() {
         "etc/systemd/system/multi-user.target.wants/quorate@second.service",
         "etc/systemd/system/multi-user.target.wants/other.service",
         "var/lib/quorate/identity",
+        "etc/quorate/bootstrapped/quorate.grid1",
     ]
     .map(|path| root.path().join(path));
     for file in &files {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, "").unwrap();
     }
-    for (action, expected) in [("upgrade", [true; 3]), ("remove", [true; 3]), ("purge", [false, true, true])] {
+    for (action, expected) in [("upgrade", [true; 4]), ("remove", [true; 4]), ("purge", [false, true, true, false])] {
         let mut script = std::process::Command::new("sh");
         script.args(["../packaging/debian/postrm", action]).env("DPKG_ROOT", root.path());
         assert!(script.status().unwrap().success(), "{action}");

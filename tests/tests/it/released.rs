@@ -2,6 +2,7 @@
 //!
 //! Every test here needs the released binaries (`QUORATE_RELEASED`). The tests in `formats` need none.
 
+mod bootstrap;
 mod corrections;
 
 use std::path::Path;

@@ -17,6 +17,9 @@ pub enum Refused {
     /// Nothing can be done before `gridCreate`.
     #[error("No grid exists yet")]
     NoGrid,
+    /// The instance is in no grid either, but there are signs that it was in one.
+    #[error("This instance has belonged to a grid, but its data directory is empty")]
+    EmptyDirectory,
     /// There is no database of this name.
     #[error("Database {0} does not exist")]
     NoDatabase(String),
@@ -264,7 +267,8 @@ impl Refused {
     #[must_use]
     pub fn number(&self) -> u32 {
         match self {
-            Self::NoGrid => 1,
+            // One number, on which clients of all releases try their next address.
+            Self::NoGrid | Self::EmptyDirectory => 1,
             Self::NoDatabase(_) => 2,
             Self::GridExists(_) => 3,
             Self::WrongK(_) => 4,
@@ -314,6 +318,13 @@ impl Refused {
     pub fn hint(&self) -> String {
         match self {
             Self::NoGrid => "Create one: quorate-admin gridCreate NAME -k 3".to_owned(),
+            Self::EmptyDirectory => {
+                "If its disk is not mounted, mount it and restart the instance. If other instances \
+                 still run the grid, replace this one there with quorate-admin instanceReplace, and list them in its \
+                 management_peers. If the whole grid is lost or was wiped on purpose, create it again with \
+                 quorate-admin gridCreate NAME -k K, and continue with gridRestore or dbCreate"
+                    .to_owned()
+            }
             Self::NoDatabase(_) => "Database names are case-sensitive. List them: quorate-admin dbList".to_owned(),
             Self::NoPlace { hint, .. } => hint.clone(),
             Self::NeedsLevel { .. } => "quorate-admin gridUpgrade".to_owned(),

@@ -69,6 +69,15 @@ impl<P: Port> pb::Admin for AdminService<P> {
         self.question(request, status::grid_display, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
+    async fn grid_identity(
+        &self,
+        _: Request<pb::GridIdentityRequest>,
+    ) -> Result<Response<pb::GridIdentityReply>, GrpcStatus> {
+        let model = self.port.at_hand().map_err(refusal)?;
+        let grid = model.grid.as_ref().ok_or_else(|| refusal(PortError::Refused(Refused::NoGrid)))?;
+        Ok(Response::new(pb::GridIdentityReply { name: grid.name.clone(), uuid: grid.uuid.to_string() }))
+    }
+
     async fn grid_events(
         &self,
         request: Request<pb::GridEventsRequest>,

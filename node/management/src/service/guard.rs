@@ -106,6 +106,7 @@ guarded! {
     grid_secure(GridSecureRequest) -> GridSecureReply, |_| false;
     grid_revoke(GridRevokeRequest) -> GridRevokeReply, |_| false;
     grid_display(GridDisplayRequest) -> GridDisplayReply, |_| true;
+    grid_identity(GridIdentityRequest) -> GridIdentityReply, |_| true;
     grid_events(GridEventsRequest) -> GridEventsReply, |_| true;
     grid_upgrade(GridUpgradeRequest) -> GridUpgradeReply, |request| !request.finalize;
     grid_balance(GridBalanceRequest) -> TopologyReply, |request| {

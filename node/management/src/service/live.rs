@@ -38,6 +38,10 @@ pub struct LiveView {
     pub starved: BTreeSet<InstanceNumber>,
     /// The instances whose connections to several others are slow, or keep stalling.
     pub poor_links: BTreeSet<InstanceNumber>,
+    /// The instances whose configuration creates a grid without asking another instance.
+    pub bootstrap_alone: BTreeSet<InstanceNumber>,
+    /// The warnings of instances that cannot write their bootstrap mark.
+    pub mark_warnings: BTreeMap<InstanceNumber, String>,
     /// Copies that lack entries which their witness has not kept.
     pub outrun: BTreeSet<ElementNumber>,
     /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.

@@ -59,6 +59,7 @@ fn code(refused: &Refused) -> Code {
             Code::InvalidArgument
         }
         Refused::NoGrid
+        | Refused::EmptyDirectory
         | Refused::NoPlace { .. }
         | Refused::NothingToCreate { .. }
         | Refused::AlreadyOpen(_)

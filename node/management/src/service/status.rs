@@ -54,6 +54,16 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
             name(instance)
         ));
     }
+    for instance in live.bootstrap_alone.iter().filter_map(|number| model.instances.get(number)) {
+        warnings.extend((model.instances.len() > 1).then(|| {
+            format!(
+                "{} could create a second grid alone, because it has bootstrap_k and its management_peers names only \
+                 itself. Add the other management instances or remove the bootstrap_ keys, and restart it",
+                instance.full_name()
+            )
+        }));
+    }
+    warnings.extend(live.mark_warnings.iter().map(|(instance, warning)| format!("{} {warning}", name(instance))));
     if model.management().count() == 1 && model.instances.len() > 1 {
         warnings.push(
             "The grid has only one management instance, and cannot be managed while that is down. Add two more: \
