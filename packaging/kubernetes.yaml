@@ -40,11 +40,15 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: quorate
+  # Tells the next helm upgrade whether it restarts the pods.
+  annotations: { checksum/pod: "e9016af0a9e1cd3cd6939ca35432c53cb4e552899be374485924fcd8c2340aa6" }
 spec:
   serviceName: quorate-peers
   replicas: 3
   # One alone never becomes ready.
   podManagementPolicy: Parallel
+  # A rolling update would restart a pod while another is down. Evict the pods instead, one at a time.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: {"app":"quorate"}
   template:

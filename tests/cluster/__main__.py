@@ -16,34 +16,18 @@ import psycopg
 
 from programs.harness.process import HarnessError, exit_on_signals, run
 
-from . import control_plane
+from . import control_plane, guards
 from .bank import Bank
+from .checks import CHART, DEADLINE_SECONDS, MANIFEST, SECRET, expect, expect_refusal, until
 from .control_plane import Api
 from .kubelet import API, NAMESPACE, Image, Kubelet, prepare_network
 
-PACKAGING = Path(__file__).parents[2] / "packaging"
-CHART = PACKAGING / "helm/quorate"
-MANIFEST = PACKAGING / "kubernetes.yaml"
 MANIFEST_HEAD = """\
 # Three instances that wait for gridCreate, for clusters without Helm. See docs/operating/containers.md.
 # Generated from helm/quorate by: make test-cluster ARGS=--update
 """
-SECRET = "--set=certificates.secret=quorate-certificates"
 PAUSE_MAX = 3
-DEADLINE_SECONDS = 300
-
-
-def until(subject: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not holds():
-        if time.monotonic() > deadline:
-            raise HarnessError(f"not within {DEADLINE_SECONDS} s: {subject}")
-        time.sleep(0.2)
-
-
-def expect(holds: object, subject: str) -> None:
-    if not holds:
-        raise HarnessError(f"expected: {subject}")
+PODS = ["quorate-0", "quorate-1", "quorate-2"]
 
 
 def unpack(archive: Path, folder: Path) -> Image:
@@ -57,8 +41,8 @@ def unpack(archive: Path, folder: Path) -> Image:
 
 
 def check_templates(folder: Path, *, update: bool) -> None:
-    plain = ["--set=bootstrap.enabled=false,rebuildIfEmpty=false,clusterDomain=", SECRET]
-    manifest = MANIFEST_HEAD + run(["helm", "template", "quorate", CHART, *plain])
+    plain = ["--set=bootstrap.enabled=false,rebuildIfEmpty=false,clusterDomain=,updateStrategy=OnDelete", SECRET]
+    manifest = MANIFEST_HEAD + run(["helm", "template", "quorate", CHART, "--no-hooks", *plain])
     if update:
         MANIFEST.write_text(manifest)
     expect(MANIFEST.read_text() == manifest, f"{MANIFEST} is what the chart generates; use --update")
@@ -126,11 +110,21 @@ class Release:
         kept = ["--reuse-values"] if command == "upgrade" else []
         run(["helm", command, "quorate", CHART, "--wait", f"--timeout={DEADLINE_SECONDS}s", *kept, *options])
 
+    def rollback(self, *revision: str) -> None:
+        run(["helm", "rollback", "quorate", *revision, "--wait", f"--timeout={DEADLINE_SECONDS}s"])
+
+    def _admin(self, *arguments: str) -> str:
+        return self._program("quorate-admin", "--at=quorate-1.quorate-peers:7510", "--certificates=pods", *arguments)
+
+    def _statuses(self) -> list[str]:
+        """Those of the instances; none while the grid does not answer."""
+        with contextlib.suppress(HarnessError):
+            return [instance["status"] for instance in json.loads(self._admin("--json", "gridBalance"))["instances"]]
+        return []
+
     def expect_instances(self, count: int) -> None:
         def is_settled() -> bool:
-            at = "--at=quorate-0.quorate-peers:7510"
-            grid = json.loads(self._program("quorate-admin", at, "--certificates=pods", "--json", "gridBalance"))
-            return bool(grid["done"]) and [instance["status"] for instance in grid["instances"]] == ["up"] * count
+            return self._statuses() == ["up"] * count and bool(json.loads(self._admin("--json", "gridBalance"))["done"])
 
         until(f"the grid has {count} instances", is_settled)
 
@@ -168,6 +162,45 @@ class Release:
         until("all are ready", lambda: [pod.is_ready for pod in self._kubelet.running().values()] == [True] * 3)
         self.expect_instances(3)
 
+    def roll_back_to_three(self) -> None:
+        self.rollback()
+        expect(self._statuses() == ["up"] * 3, "the removed pods have left the grid")
+
+    def _expect_refused_rollback(self, reason: str) -> None:
+        before = {pod for name, pod in self._kubelet.running().items() if name in PODS}
+        expect_refusal(lambda: self.rollback("1"), "quorate-rollback")
+        hook = next(pod for pod in reversed(self._kubelet.pods) if pod.name.startswith("quorate-rollback"))
+        expect(reason in hook.log.read_text(), f"the hook says '{reason}'")
+        expect(not any(pod.is_deleted.is_set() for pod in before), "no pod is restarted")
+
+    def restart_while_one_is_down(self) -> None:
+        self._kubelet.pending.add("quorate-0")
+        run(["kubectl", "delete", "pod", "quorate-0"])
+        until("the instance is down", lambda: "down" in self._statuses())
+        until("its pod is created again", lambda: "quorate-0" in self._kubelet.running())
+        expect_refusal(lambda: self.helm("upgrade", "--set=memoryLimit=900MiB"), "not ready: quorate-0")
+        self._expect_refused_rollback("down already: quorate-0")
+        self._kubelet.pending.clear()
+        self.expect_instances(3)
+
+    def lose_all_volumes(self) -> None:
+        """The pods wait, until the release is installed again."""
+        self._kubelet.pending.update(PODS)
+        run(["kubectl", "delete", "pvc", "--all", "--wait=false"])
+        run(["kubectl", "delete", "pods", *PODS])
+        until("the pods are created again", lambda: set(PODS) <= set(self._kubelet.running()))
+        self._kubelet.pending.clear()
+        logs = [self._kubelet.running()[name].log for name in PODS]
+        until("the pods start", lambda: all(log.exists() and "no grid yet" in log.read_text() for log in logs))
+        # Revision 1 has the Job that creates the grid.
+        self._expect_refused_rollback("No grid exists yet")
+        expect_refusal(lambda: self._admin("gridDisplay"), "No grid exists yet")
+        run(["helm", "uninstall", "quorate", "--wait"])
+        until("the pods end", lambda: not set(PODS) & set(self._kubelet.running()))
+        self.helm("install", SECRET, "--set=bootstrap.database=")
+        self.expect_instances(3)
+        expect(not json.loads(self._admin("--json", "dbStatus"))["databases"], "a grid that gridRestore accepts")
+
 
 def check(arguments: argparse.Namespace, folder: Path) -> bool:
     """Returns whether the clients never paused for too long."""
@@ -178,6 +211,8 @@ def check(arguments: argparse.Namespace, folder: Path) -> bool:
         api.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": policy}})
         until("the namespace has its account", lambda: api.call("GET", f"{API}/serviceaccounts")["items"])
         check_templates(folder, update=arguments.update)
+        guards.check(api, folder)
+        print("the chart's refusals: pass", flush=True)
         kubelet = Kubelet(api, image, folder)
         check_image_alone(api, kubelet)
         print("the image alone: passes", flush=True)
@@ -190,11 +225,15 @@ def check(arguments: argparse.Namespace, folder: Path) -> bool:
             ("3 to 5 pods", lambda: release.scale(5)),
             ("5 to 3 pods", lambda: release.scale(3)),
             ("3 to 5 pods again", lambda: release.scale(5)),
+            ("rollback to 3 pods", release.roll_back_to_three),
+            ("upgrade and rollback while a pod is down", release.restart_while_one_is_down),
         ]
         for name, step in steps:
             step()
             pauses.append(bank.check())
             print(f"{name}: nothing is lost; longest pause {pauses[-1]:.1f} s (at most {PAUSE_MAX})", flush=True)
+        release.lose_all_volumes()
+        print("all volumes lost: no second grid, until it is installed again", flush=True)
     return max(pauses) <= PAUSE_MAX
 
 

@@ -63,6 +63,8 @@ class Pod:
 
     def run(self) -> None:
         api, path, network = self._kubelet.api, f"{API}/pods/{self.name}", self._network
+        while self.name in self._kubelet.pending:
+            time.sleep(0.2)
         api.call("POST", f"{path}/binding", {"metadata": {"name": self.name}, "target": {"name": self.name}})
         script = f"""ip netns add {network}; ip link add {network} type veth peer eth0 netns {network}
             ip link set {network} master pods up; ip -n {network} address add {self.address}/16 dev eth0
@@ -156,6 +158,8 @@ class Kubelet:
     def __init__(self, api: Api, image: Image, folder: Path) -> None:
         self.api, self.image, self.folder = api, image, folder
         self.pods: list[Pod] = []
+        # New pods of these names are not scheduled, as if their node were missing.
+        self.pending: set[str] = set()
         (image.root / "etc/hosts").touch()
         threading.Thread(target=self._watch, daemon=True).start()
 

@@ -6,7 +6,7 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 
-# The number of pods; with zones, a multiple of their number. Change it only with helm upgrade.
+# The number of pods; with zones, a multiple of their number. Change it only with Helm.
 replicas: 3
 # How many pods create and manage the grid: at least 3, unless there is only one pod. Cannot be changed later.
 managers: 3
@@ -14,6 +14,8 @@ managers: 3
 zones: []
 # Pods advertise names in this DNS domain; short names if it is empty. Cannot be changed later.
 clusterDomain: cluster.local
+# RollingUpdate restarts the pods after a change. With OnDelete, and always with zones, you evict them one at a time.
+updateStrategy: RollingUpdate
 
 # One of the two is required.
 certificates:
@@ -22,7 +24,7 @@ certificates:
   # The issuerRef of a cert-manager CA issuer, such as { name: quorate-ca, kind: Issuer }.
   issuer: {}
 
-# How the grid begins. Later changes have no effect on it.
+# How the grid begins, at helm install. Later changes have no effect on it.
 bootstrap:
   enabled: true
   k: 3

@@ -2,6 +2,15 @@
 {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion | toString) | quote }}
 {{- end }}
 
+{{- define "quorate.grid" -}}
+{{ .Release.Name | replace "." "-" }}
+{{- end }}
+
+{{/* Several StatefulSets would roll at the same time, and take a majority down. */}}
+{{- define "quorate.updateStrategy" -}}
+{{ if .Values.zones }}OnDelete{{ else }}{{ .Values.updateStrategy | default "RollingUpdate" }}{{ end }}
+{{- end }}
+
 {{/* The domain of the pods' names. */}}
 {{- define "quorate.domain" -}}
 {{ .Release.Name }}-peers{{ with .Values.clusterDomain }}.{{ $.Release.Namespace }}.svc.{{ . }}{{ end }}
@@ -57,4 +66,28 @@ securityContext:
   {{- include "quorate.containerSecurity" $root | nindent 2 }}
   volumeMounts:
     - { name: certificates, mountPath: /certificates, readOnly: true }
+{{- end }}
+
+{{/* The pod template of a Job that uses quorate-admin. Takes a list of the root context, a script and its variables. */}}
+{{- define "quorate.scriptPod" -}}
+{{- $root := index . 0 -}}
+spec:
+  restartPolicy: Never
+  {{- include "quorate.podSecurity" $root | nindent 2 }}
+  containers:
+    - name: admin
+      image: {{ include "quorate.image" $root }}
+      imagePullPolicy: {{ $root.Values.image.pullPolicy }}
+      command: [/bin/sh, -c, {{ index . 1 | quote }}]
+      env:
+        - { name: QUORATE_AT, value: {{ include "quorate.managers" $root | quote }} }
+        - { name: QUORATE_CERTIFICATES, value: /certificates }
+        {{- range $name, $value := index . 2 }}
+        - { name: {{ $name }}, value: {{ quote $value }} }
+        {{- end }}
+      {{- include "quorate.containerSecurity" $root | nindent 6 }}
+      volumeMounts:
+        - { name: certificates, mountPath: /certificates, readOnly: true }
+  volumes:
+    {{- include "quorate.certificatesVolume" $root | nindent 4 }}
 {{- end }}

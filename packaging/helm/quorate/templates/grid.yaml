@@ -8,7 +8,10 @@
 {{- fail "replicas must be at least managers, and at least bootstrap.k" }}
 {{- end }}
 {{- if and (lt (int .Values.managers) 3) (gt (int .Values.replicas) 1) }}
-{{- fail "several pods need at least 3 managers: a sole manager that lost its volume would create a new grid" }}
+{{- fail "several pods need at least 3 managers: the grid would not survive the loss of a manager" }}
+{{- end }}
+{{- if not (has (.Values.updateStrategy | default "RollingUpdate") (list "RollingUpdate" "OnDelete")) }}
+{{- fail "updateStrategy must be RollingUpdate or OnDelete" }}
 {{- end }}
 {{- if and .Values.zones (or (ne (len $sets) (int $bootstrap.k)) (mod .Values.replicas (len $sets))) }}
 {{- fail "zones must name bootstrap.k zones, and replicas must be a multiple of that" }}
@@ -44,115 +47,30 @@ spec:
   selector:
     matchLabels: { app: {{ $name }} }
 {{- range $index, $set := $sets }}
+{{- $pod := include "quorate.pod" (list $ $index) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $set }}
+  # Tells the next helm upgrade whether it restarts the pods.
+  annotations: { checksum/pod: {{ sha256sum $pod | quote }} }
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ div $.Values.replicas (len $sets) }}
   # One alone never becomes ready.
   podManagementPolicy: Parallel
-  {{- $labels := dict "app" $name }}
-  {{- if $.Values.zones }}
-  {{- $_ := set $labels "group" $set }}
-  # Several StatefulSets would roll at the same time, and take a majority down.
-  updateStrategy: { type: OnDelete }
+  {{- if eq (include "quorate.updateStrategy" $) "OnDelete" }}
+  # A rolling update would restart a pod while another is down. Evict the pods instead, one at a time.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  {{- else }}
+  # The defaults are spelled out, or server-side apply could not remove them for OnDelete.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
   {{- end }}
   selector:
-    matchLabels: {{ toJson $labels }}
+    matchLabels: {{ include "quorate.labels" (list $ $index) }}
   template:
-    metadata:
-      labels: {{ toJson $labels }}
-    spec:
-      terminationGracePeriodSeconds: 90
-      {{- include "quorate.podSecurity" $ | nindent 6 }}
-      {{- with $.Values.zones }}
-      nodeSelector: { topology.kubernetes.io/zone: {{ index . $index | quote }} }
-      {{- end }}
-      affinity:
-        # Each pod counts as a host.
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: { app: {{ $name }} }
-      containers:
-        - name: quorate
-          image: {{ include "quorate.image" $ }}
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          env:
-            - name: POD
-              valueFrom:
-                fieldRef: { fieldPath: metadata.name }
-          {{- with $.Values.envFrom }}
-          envFrom: {{ toJson . }}
-          {{- end }}
-          args:
-            - start
-            - --host=$(POD)
-            - --data=/var/lib/quorate/instance1
-            - --certificates=/certificates
-            - --sql-listen=0.0.0.0:7500
-            - --sql-address=$(POD).{{ include "quorate.domain" $ }}:7500
-            - --peer-listen=0.0.0.0:7510
-            - --peer-address=$(POD).{{ include "quorate.domain" $ }}:7510
-            - --http-listen=0.0.0.0:7520
-            - --management-peers={{ include "quorate.managers" $ }}
-            - --memory-limit={{ $.Values.memoryLimit }}
-            {{- if $.Values.zones }}
-            - --data-space-group={{ add1 $index }}
-            {{- end }}
-            {{- if $.Values.rebuildIfEmpty }}
-            - --rebuild-if-empty=true
-            {{- end }}
-            {{- if $bootstrap.enabled }}
-            - --grid={{ $name | replace "." "-" }}
-            - --bootstrap-k={{ int $bootstrap.k }}
-            - --bootstrap-password-file=/superuser/password
-            - {{ printf "--bootstrap-superuser=%s" $bootstrap.superuser | quote }}
-            - {{ printf "--bootstrap-isolation=%s" $bootstrap.isolation | quote }}
-            {{- with $bootstrap.database }}
-            - {{ printf "--bootstrap-database=%s" . | quote }}
-            {{- end }}
-            {{- end }}
-            {{- range $.Values.extraArgs }}
-            - {{ quote . }}
-            {{- end }}
-          ports:
-            - { name: sql, containerPort: 7500 }
-            - { name: peers, containerPort: 7510 }
-            - { name: http, containerPort: 7520 }
-          # A new pod counts for rollouts and the disruption budget only once it has all its data, which can take long.
-          startupProbe:
-            httpGet: { path: /ready, port: http }
-            periodSeconds: 2
-            failureThreshold: 302400
-          # After that, one replica set without a leader must not take every pod out of the Service.
-          readinessProbe:
-            httpGet: { path: /serving, port: http }
-            periodSeconds: 2
-          livenessProbe:
-            httpGet: { path: /live, port: http }
-            timeoutSeconds: 5
-            failureThreshold: 6
-          resources: {{ toJson $.Values.resources }}
-          {{- include "quorate.containerSecurity" $ | nindent 10 }}
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/quorate }
-            - { name: certificates, mountPath: /certificates, readOnly: true }
-            {{- if $bootstrap.enabled }}
-            - { name: superuser, mountPath: /superuser, readOnly: true }
-            {{- end }}
-      volumes:
-        {{- include "quorate.certificatesVolume" $ | nindent 8 }}
-        {{- if $bootstrap.enabled }}
-        - name: superuser
-          secret:
-            secretName: {{ $bootstrap.passwordSecret | default (printf "%s-superuser" $name) | quote }}
-            defaultMode: 288
-        {{- end }}
+    {{- $pod | nindent 4 }}
   volumeClaimTemplates:
     - metadata:
         name: data
