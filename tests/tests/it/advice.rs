@@ -165,9 +165,13 @@ async fn the_printed_commands_repair_a_crash_and_a_lost_disk_without_loss() {
     assert!(!history.iter().any(|command| command.contains("-force") || command.contains("dbRevive")), "{history:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn the_printed_commands_repair_the_loss_of_two_of_three_hosts() {
-    let history = recover_from(&[Failure::LostDisk; 2], 2).await;
-    assert!(history.iter().any(|command| command == "dbRevive demo"), "{history:?}");
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn the_printed_commands_repair_the_loss_of_two_of_three_hosts() {
+        let history = recover_from(&[Failure::LostDisk; 2], 2).await;
+        assert!(history.iter().any(|command| command == "dbRevive demo"), "{history:?}");
+    }
 }

@@ -110,6 +110,8 @@ async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
     let mut session = gateways(base).session(1);
     assert_eq!(session.number("SELECT count(*) FROM customer").await.unwrap(), 8);
     session.batch("CREATE TABLE mine (id integer PRIMARY KEY); INSERT INTO mine VALUES (1), (2)").await.unwrap();
+    let warns = first.said.iter().any(|line| line.contains("unoptimized") && line.contains("make build"));
+    assert_eq!(warns, cfg!(debug_assertions), "{:?}", first.said);
     let url = first.said.iter().find_map(|line| line.strip_prefix("for applications: ")).unwrap();
     let (application, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await.unwrap();
     let level = tokio::select! {

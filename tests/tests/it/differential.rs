@@ -171,21 +171,6 @@ async fn schemas_work_as_in_postgresql_over_several_replica_sets() {
     compare_scripts("differential/schemas", Options::default(), Variation::None).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn schemas_work_as_in_postgresql_in_one_replica_set() {
-    compare_scripts("differential/schemas", Options { replica_sets: 1, ..Options::default() }, Variation::Parameters)
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn moves_between_the_statements_change_no_answer() {
-    for directory in ["differential", "differential/schemas"] {
-        compare_scripts(directory, Options::default(), Variation::Moves).await;
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Variation {
     None,
@@ -313,41 +298,66 @@ fn without_scale(answer: Answer) -> Answer {
     Answer::Rows(columns, rows)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn random_queries_are_answered_as_by_postgresql() {
-    let grid = Grid::start().await;
-    let postgres = Postgres::start().await;
-    let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
-    for statement in SCHEMA {
-        ours.batch(statement).await.unwrap();
-        theirs.batch(statement).await.unwrap();
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn schemas_work_as_in_postgresql_in_one_replica_set() {
+        compare_scripts(
+            "differential/schemas",
+            Options { replica_sets: 1, ..Options::default() },
+            Variation::Parameters,
+        )
+        .await;
     }
-    // Both give up what takes long: a join of everything with everything.
-    for session in [&mut ours, &mut theirs] {
-        session.batch("SET statement_timeout = '10s'").await.unwrap();
-    }
-    let (mut report, mut rows, mut failed) = (String::new(), 0, 0);
-    for seed in seeds() {
-        for query in Queries::new(seed).take(100) {
-            let there = without_scale(ask(&mut theirs, &query).await);
-            let here = without_scale(ask(&mut ours, &query).await);
-            match (&here, &there) {
-                // What fails for some rows depends on the order in which conditions are looked at, which is open.
-                (Answer::Refused(code), _) | (_, Answer::Refused(code))
-                    if code.starts_with("22") || ["21000", "53200", "57014"].contains(&code.as_str()) =>
-                {
-                    failed += 1;
-                }
-                // What the reference says is not supported, and comparisons in a row, which only PostgreSQL refuses.
-                (Answer::Refused(code), _) if code == "0A000" => failed += 1,
-                (_, Answer::Refused(code)) if code == "42601" => failed += 1,
-                _ if here == there => rows += 1,
-                _ => writeln!(report, "seed {seed}: {query}\n  here:       {here:?}\n  PostgreSQL: {there:?}").unwrap(),
-            }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn moves_between_the_statements_change_no_answer() {
+        for directory in ["differential", "differential/schemas"] {
+            compare_scripts(directory, Options::default(), Variation::Moves).await;
         }
     }
-    assert!(report.is_empty(), "{report}");
-    assert!(rows > 4 * failed, "{rows} queries were answered and {failed} failed: that proves little");
-    grid.finish().await;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn random_queries_are_answered_as_by_postgresql() {
+        let grid = Grid::start().await;
+        let postgres = Postgres::start().await;
+        let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
+        for statement in SCHEMA {
+            ours.batch(statement).await.unwrap();
+            theirs.batch(statement).await.unwrap();
+        }
+        // Both give up what takes long: a join of everything with everything.
+        for session in [&mut ours, &mut theirs] {
+            session.batch("SET statement_timeout = '10s'").await.unwrap();
+        }
+        let (mut report, mut rows, mut failed) = (String::new(), 0, 0);
+        for seed in seeds() {
+            for query in Queries::new(seed).take(100) {
+                let there = without_scale(ask(&mut theirs, &query).await);
+                let here = without_scale(ask(&mut ours, &query).await);
+                match (&here, &there) {
+                    // What fails for some rows depends on the order in which conditions are looked at, which is open.
+                    (Answer::Refused(code), _) | (_, Answer::Refused(code))
+                        if code.starts_with("22") || ["21000", "53200", "57014"].contains(&code.as_str()) =>
+                    {
+                        failed += 1;
+                    }
+                    // What the reference says is not supported, and comparisons in a row, which only PostgreSQL
+                    // refuses.
+                    (Answer::Refused(code), _) if code == "0A000" => failed += 1,
+                    (_, Answer::Refused(code)) if code == "42601" => failed += 1,
+                    _ if here == there => rows += 1,
+                    _ => writeln!(report, "seed {seed}: {query}\n  here:       {here:?}\n  PostgreSQL: {there:?}")
+                        .unwrap(),
+                }
+            }
+        }
+        assert!(report.is_empty(), "{report}");
+        assert!(rows > 4 * failed, "{rows} queries were answered and {failed} failed: that proves little");
+        grid.finish().await;
+    }
 }

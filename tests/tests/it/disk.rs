@@ -59,48 +59,6 @@ async fn a_query_spills_no_more_than_it_may() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_dropped_can_be_read_in_the_past_and_then_leaves_the_disk() {
-    let config = "log_retention_time = '1s'".to_owned();
-    let mut grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
-    let mut session = grid.session(1);
-    for (table, mib) in [("dropped", 10), ("kept", 4), ("truncated", 10), ("rewritten", 2)] {
-        must(&mut session, &format!("CREATE TABLE {table} (id uuid PRIMARY KEY, v text, n integer DEFAULT 1)")).await;
-        for _ in 0..mib {
-            must(&mut session, &insert_mib(table)).await;
-        }
-    }
-    must(&mut session, "CREATE INDEX wide ON kept (v); CREATE INDEX narrow ON kept (n)").await;
-    until_stored(&grid.instance(1).data(), "all is flushed", 26..).await;
-    let epoch = session.value("CALL epoch_create()").await.unwrap();
-    for change in
-        ["DROP TABLE dropped", "DROP INDEX wide", "TRUNCATE truncated", "ALTER TABLE rewritten ALTER n TYPE text"]
-    {
-        must(&mut session, change).await;
-    }
-    must(&mut session, "INSERT INTO truncated VALUES (gen_random_uuid())").await;
-    let past = format!("SELECT count(*) FROM dropped AS OF SYSTEM TIME {epoch}");
-    assert_eq!(session.number(&past).await.unwrap(), 10_000);
-
-    for number in 1..=3 {
-        grid.kill(number);
-    }
-    for number in 1..=3 {
-        grid.configure(number, "history_retention", "0s");
-        grid.restart(number);
-    }
-    grid.settled().await;
-    for number in 1..=3 {
-        until_stored(&grid.instance(number).data(), "only what is in use is left", ..10).await;
-    }
-    let mut session = grid.session(1);
-    assert_eq!(session.refused(&past).await, "72000");
-    for (table, rows) in [("kept", 4000), ("kept WHERE n = 1", 4000), ("truncated", 1), ("rewritten", 2000)] {
-        assert_eq!(session.number(&format!("SELECT count(*) FROM {table}")).await.unwrap(), rows, "{table}");
-    }
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn deleted_rows_leave_the_disk_of_a_database_that_gets_no_further_write() {
     let config = "log_retention_time = '1s'\nhistory_retention = '0s'".to_owned();
     let options = Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() };
@@ -144,63 +102,121 @@ async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
-    // Of two copies, neither can be spared. The first instance has their witnesses.
-    let mut grid =
-        Grid::start_with(Options { managers: Some(1), dedicated: true, k: 2, replica_sets: 2, ..Options::default() })
-            .await;
-    let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
-    grid.kill(3);
-    let process = grid.instance(3).start_as(command);
-    grid.settled().await;
-    let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
-    let mut session = grid.session(2);
-    must(&mut session, "CREATE TABLE t (id uuid PRIMARY KEY, v text); CREATE TABLE u (id uuid PRIMARY KEY, v text)")
-        .await;
-    assert_eq!(grid.session(3).refused(ENDLESS_SORT).await, "53100");
-    assert!(!grid.log_text(3).contains("nearly full"), "a query has kept others from writing");
+mod long {
+    use super::*;
 
-    for (table, mib) in [("t", 70), ("u", 20)] {
-        for _ in 0..mib {
-            must(&mut session, &insert_mib(table)).await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn what_is_dropped_can_be_read_in_the_past_and_then_leaves_the_disk() {
+        let config = "log_retention_time = '1s'".to_owned();
+        let mut grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
+        let mut session = grid.session(1);
+        for (table, mib) in [("dropped", 10), ("kept", 4), ("truncated", 10), ("rewritten", 2)] {
+            must(&mut session, &format!("CREATE TABLE {table} (id uuid PRIMARY KEY, v text, n integer DEFAULT 1)"))
+                .await;
+            for _ in 0..mib {
+                must(&mut session, &insert_mib(table)).await;
+            }
         }
+        must(&mut session, "CREATE INDEX wide ON kept (v); CREATE INDEX narrow ON kept (n)").await;
+        until_stored(&grid.instance(1).data(), "all is flushed", 26..).await;
+        let epoch = session.value("CALL epoch_create()").await.unwrap();
+        for change in
+            ["DROP TABLE dropped", "DROP INDEX wide", "TRUNCATE truncated", "ALTER TABLE rewritten ALTER n TYPE text"]
+        {
+            must(&mut session, change).await;
+        }
+        must(&mut session, "INSERT INTO truncated VALUES (gen_random_uuid())").await;
+        let past = format!("SELECT count(*) FROM dropped AS OF SYSTEM TIME {epoch}");
+        assert_eq!(session.number(&past).await.unwrap(), 10_000);
+
+        for number in 1..=3 {
+            grid.kill(number);
+        }
+        for number in 1..=3 {
+            grid.configure(number, "history_retention", "0s");
+            grid.restart(number);
+        }
+        grid.settled().await;
+        for number in 1..=3 {
+            until_stored(&grid.instance(number).data(), "only what is in use is left", ..10).await;
+        }
+        let mut session = grid.session(1);
+        assert_eq!(session.refused(&past).await, "72000");
+        for (table, rows) in [("kept", 4000), ("kept WHERE n = 1", 4000), ("truncated", 1), ("rewritten", 2000)] {
+            assert_eq!(session.number(&format!("SELECT count(*) FROM {table}")).await.unwrap(), rows, "{table}");
+        }
+        grid.finish().await;
     }
-    // Somebody else's files take so much that the reserve is not regained by all that follows.
-    let ballast = File::create(data.join("ballast")).unwrap();
-    let leave = |mib: u64| {
-        let has = ballast.metadata().unwrap().len();
-        let size = has + quorate_files::disk_space(&data).unwrap().available - mib * MIB;
-        ballast.set_len(size).unwrap();
-        nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
-    };
-    leave(150);
-    verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
-    eventually("a gateway elsewhere refuses", SETTLE, async || {
-        let refusal =
-            grid.session(2).batch("INSERT INTO u VALUES (gen_random_uuid())").await.err().context("it is taken")?;
-        ensure!(refusal.code() == Some("53100") && refusal.to_string().contains("localhost.instance3"), "{refusal}");
-        Ok(())
-    })
-    .await;
-    until_stored(&data, "all is flushed", 85..).await;
-    must(&mut session, "DELETE FROM t").await;
-    must(&mut session, "DROP TABLE u").await;
-    until_stored(&data, "both have given their room back", ..15).await;
 
-    leave(400);
-    verdict(&grid, "healthy").await;
-    let insert = insert_mib("t");
-    eventually("rows are taken again", SETTLE, async || Ok(grid.session(2).batch(&insert).await?)).await;
-    let refusal = loop {
-        match session.batch(&insert).await {
-            Err(failure) if failure.code() == Some("53100") => break failure,
-            other => assert!(grid.instance(3).is_running(), "{other:?}"),
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
+        // Of two copies, neither can be spared. The first instance has their witnesses.
+        let mut grid = Grid::start_with(Options {
+            managers: Some(1),
+            dedicated: true,
+            k: 2,
+            replica_sets: 2,
+            ..Options::default()
+        })
+        .await;
+        let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
+        grid.kill(3);
+        let process = grid.instance(3).start_as(command);
+        grid.settled().await;
+        let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
+        let mut session = grid.session(2);
+        must(
+            &mut session,
+            "CREATE TABLE t (id uuid PRIMARY KEY, v text); CREATE TABLE u (id uuid PRIMARY KEY, v text)",
+        )
+        .await;
+        assert_eq!(grid.session(3).refused(ENDLESS_SORT).await, "53100");
+        assert!(!grid.log_text(3).contains("nearly full"), "a query has kept others from writing");
+
+        for (table, mib) in [("t", 70), ("u", 20)] {
+            for _ in 0..mib {
+                must(&mut session, &insert_mib(table)).await;
+            }
         }
-    };
-    assert!(refusal.to_string().contains("nearly full"), "{refusal}");
-    ballast.set_len(0).unwrap();
-    verdict(&grid, "healthy").await;
-    grid.finish().await;
+        // Somebody else's files take so much that the reserve is not regained by all that follows.
+        let ballast = File::create(data.join("ballast")).unwrap();
+        let leave = |mib: u64| {
+            let has = ballast.metadata().unwrap().len();
+            let size = has + quorate_files::disk_space(&data).unwrap().available - mib * MIB;
+            ballast.set_len(size).unwrap();
+            nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
+        };
+        leave(150);
+        verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
+        eventually("a gateway elsewhere refuses", SETTLE, async || {
+            let refusal =
+                grid.session(2).batch("INSERT INTO u VALUES (gen_random_uuid())").await.err().context("it is taken")?;
+            ensure!(
+                refusal.code() == Some("53100") && refusal.to_string().contains("localhost.instance3"),
+                "{refusal}"
+            );
+            Ok(())
+        })
+        .await;
+        until_stored(&data, "all is flushed", 85..).await;
+        must(&mut session, "DELETE FROM t").await;
+        must(&mut session, "DROP TABLE u").await;
+        until_stored(&data, "both have given their room back", ..15).await;
+
+        leave(400);
+        verdict(&grid, "healthy").await;
+        let insert = insert_mib("t");
+        eventually("rows are taken again", SETTLE, async || Ok(grid.session(2).batch(&insert).await?)).await;
+        let refusal = loop {
+            match session.batch(&insert).await {
+                Err(failure) if failure.code() == Some("53100") => break failure,
+                other => assert!(grid.instance(3).is_running(), "{other:?}"),
+            }
+        };
+        assert!(refusal.to_string().contains("nearly full"), "{refusal}");
+        ballast.set_len(0).unwrap();
+        verdict(&grid, "healthy").await;
+        grid.finish().await;
+    }
 }

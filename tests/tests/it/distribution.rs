@@ -42,78 +42,6 @@ pub(super) async fn stored(grid: &Grid, table: &str) -> Vec<u64> {
     rows
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn t28_one_replica_set_becomes_six_under_load() {
-    const ACCOUNTS: u64 = 30_000;
-    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
-    let mut session = grid.session(1);
-    for (table, rows) in [("branch", 4), ("teller", 40), ("account", ACCOUNTS)] {
-        let columns = "(id int PRIMARY KEY, balance bigint, filler char(84))";
-        let rows = format!("SELECT i, 0, '' FROM generate_series(0, {rows} - 1) AS g(i)");
-        session.batch(&format!("CREATE TABLE {table} {columns}; INSERT INTO {table} {rows}")).await.unwrap();
-    }
-    session.batch("CREATE TABLE history (id bigint, delta int)").await.unwrap();
-    let (acknowledged, ended) = (Mutex::new(Vec::new()), AtomicBool::new(false));
-    let client = async |number: u64| {
-        let (mut session, mut id) = (grid.session(number as usize % 3 + 1), number);
-        while !ended.load(Ordering::Relaxed) {
-            let (account, teller, delta) = (id * 7919 % ACCOUNTS, id * 7 % 40, id % 101);
-            let sql = format!(
-                "BEGIN; UPDATE account SET balance = balance + {delta} WHERE id = {account}; SELECT balance FROM account WHERE id = {account}; \
-                 UPDATE teller SET balance = balance + {delta} WHERE id = {teller}; UPDATE branch SET balance = balance + {delta} WHERE id = {}; \
-                 INSERT INTO history VALUES ({id}, {delta}); COMMIT",
-                teller / 10
-            );
-            match session.batch(&sql).await {
-                Ok(()) => {
-                    acknowledged.lock().unwrap().push((Instant::now(), id));
-                    id += 4;
-                }
-                Err(failure) if failure.code() == Some("40001") => session.batch("ROLLBACK").await.unwrap(),
-                Err(failure) => panic!("{failure}"),
-            }
-        }
-    };
-    let commits = async |more: usize| {
-        let wanted = acknowledged.lock().unwrap().len() + more;
-        eventually("commits go on", SETTLE, async || {
-            ensure!(acknowledged.lock().unwrap().len() >= wanted);
-            Ok(())
-        })
-        .await;
-        acknowledged.lock().unwrap().len()
-    };
-    let operator = async {
-        let (undisturbed, stalls) = (commits(1500).await, Stalls::watch());
-        grid.admin().must("dbDistribute demo -replicaSets 6 -apply -nowait").await;
-        map(&grid, "it is done", |reply| reply.goal == 0).await;
-        commits(200).await;
-        ended.store(true, Ordering::Relaxed);
-        (undisturbed, stalls.total())
-    };
-    let (_, (undisturbed, stalled)) = tokio::join!(join_all((0..4).map(client)), operator);
-
-    let acknowledged = acknowledged.into_inner().unwrap();
-    let pause = |commits: &[(Instant, u64)]| commits.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap();
-    let (before, meanwhile) = (pause(&acknowledged[..undisturbed]), pause(&acknowledged[undisturbed - 1..]));
-    println!(
-        "longest pause: {before:?} undisturbed, {meanwhile:?} in {} commits of the distribution",
-        acknowledged.len() - undisturbed
-    );
-    assert!(meanwhile <= before + Duration::from_secs(1) + stalled, "{meanwhile:?}, and {before:?} before");
-    let recorded = session.rows("SELECT id FROM history ORDER BY id").await.unwrap();
-    let ids: BTreeSet<u64> = acknowledged.iter().map(|(_, id)| *id).collect();
-    assert!(recorded.iter().map(|row| row[0].as_ref().unwrap().parse::<u64>().unwrap()).eq(ids.iter().copied()));
-    for table in ["branch", "teller", "account"] {
-        let sum = session.number(&format!("SELECT sum(balance) FROM {table}")).await.unwrap();
-        assert_eq!(sum as u64, ids.iter().map(|id| id % 101).sum::<u64>(), "{table}");
-    }
-    let rows = stored(&grid, "account").await;
-    assert!(rows.len() == 6 && rows.iter().all(|rows| rows.abs_diff(ACCOUNTS / 6) < ACCOUNTS / 60), "{rows:?}");
-    assert_eq!(rows.iter().sum::<u64>(), ACCOUNTS);
-    grid.finish().await;
-}
-
 /// Tables of every kind, with rows and entries in all sets.
 pub(super) const ALL_KINDS: &str = "
     CREATE TABLE kind (id int PRIMARY KEY, name text UNIQUE) DUPLICATE;
@@ -266,54 +194,132 @@ async fn an_epoch_needs_the_set_that_is_being_filled_and_a_query_does_not() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn t36_t61_t62_instances_are_added_to_the_map_replaced_and_removed() {
-    let options = Options { managers: Some(1), dedicated: true, k: 1, replica_sets: 2, ..Options::default() };
-    let mut grid = Grid::start_with(options).await;
-    grid.session(2).batch(ALL_KINDS).await.unwrap();
-    let counts = async |grid: &Grid| {
-        grid.session(2).number("SELECT count(*) FROM parent JOIN child ON parent = parent.id").await.unwrap()
-    };
-    let holders = async |grid: &Grid| {
-        let entries = map(grid, "it is at rest", |reply| reply.goal == 0).await.map;
-        let holders = entries.into_iter().filter(|entry| entry.slots > 0).map(|entry| entry.instance);
-        Vec::from_iter(holders.collect::<BTreeSet<_>>()).join(" ")
-    };
-    grid.add_until_up(&[1]).await;
-    refused(&grid, "dbDistribute demo -add localhost.instance2", "Error 46").await;
-    grid.admin().must("dbDistribute demo -add localhost.instance4").await;
-    assert!(grid.admin().must("dbDistribute demo -dryRun").await.contains("Nothing was changed"));
-    grid.admin().must("dbDistribute demo -apply").await;
-    assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3 instance4", 300));
+mod long {
+    use super::*;
 
-    grid.admin().must("dbDistribute demo -remove localhost.instance3 -apply").await;
-    grid.admin().must("dbDestroy demo -instance localhost.instance3 -wait").await;
-    grid.admin().must("dbDistribute demo -remove localhost.instance4 -replaceWith localhost.instance3 -apply").await;
-    assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3", 300));
+    #[tokio::test(flavor = "multi_thread")]
+    async fn t28_one_replica_set_becomes_six_under_load() {
+        const ACCOUNTS: u64 = 30_000;
+        let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+        let mut session = grid.session(1);
+        for (table, rows) in [("branch", 4), ("teller", 40), ("account", ACCOUNTS)] {
+            let columns = "(id int PRIMARY KEY, balance bigint, filler char(84))";
+            let rows = format!("SELECT i, 0, '' FROM generate_series(0, {rows} - 1) AS g(i)");
+            session.batch(&format!("CREATE TABLE {table} {columns}; INSERT INTO {table} {rows}")).await.unwrap();
+        }
+        session.batch("CREATE TABLE history (id bigint, delta int)").await.unwrap();
+        let (acknowledged, ended) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+        let client = async |number: u64| {
+            let (mut session, mut id) = (grid.session(number as usize % 3 + 1), number);
+            while !ended.load(Ordering::Relaxed) {
+                let (account, teller, delta) = (id * 7919 % ACCOUNTS, id * 7 % 40, id % 101);
+                let sql = format!(
+                    "BEGIN; UPDATE account SET balance = balance + {delta} WHERE id = {account}; SELECT balance FROM account WHERE id = {account}; \
+                     UPDATE teller SET balance = balance + {delta} WHERE id = {teller}; UPDATE branch SET balance = balance + {delta} WHERE id = {}; \
+                     INSERT INTO history VALUES ({id}, {delta}); COMMIT",
+                    teller / 10
+                );
+                match session.batch(&sql).await {
+                    Ok(()) => {
+                        acknowledged.lock().unwrap().push((Instant::now(), id));
+                        id += 4;
+                    }
+                    Err(failure) if failure.code() == Some("40001") => session.batch("ROLLBACK").await.unwrap(),
+                    Err(failure) => panic!("{failure}"),
+                }
+            }
+        };
+        let commits = async |more: usize| {
+            let wanted = acknowledged.lock().unwrap().len() + more;
+            eventually("commits go on", SETTLE, async || {
+                ensure!(acknowledged.lock().unwrap().len() >= wanted);
+                Ok(())
+            })
+            .await;
+            acknowledged.lock().unwrap().len()
+        };
+        let operator = async {
+            let (undisturbed, stalls) = (commits(1500).await, Stalls::watch());
+            grid.admin().must("dbDistribute demo -replicaSets 6 -apply -nowait").await;
+            map(&grid, "it is done", |reply| reply.goal == 0).await;
+            commits(200).await;
+            ended.store(true, Ordering::Relaxed);
+            (undisturbed, stalls.total())
+        };
+        let (_, (undisturbed, stalled)) = tokio::join!(join_all((0..4).map(client)), operator);
 
-    fill(&grid, "t", 24_000).await;
-    grid.admin().must("dbDistribute demo -bandwidth 1 -add localhost.instance4 -apply -nowait").await;
-    (2..=4).for_each(|number| grid.kill(number));
-    eventually("nobody can be asked", SETTLE, async || {
-        let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await;
-        ensure!(said.err.contains("Could not connect to data instance"), "{}{}", said.out, said.err);
-        Ok(())
-    })
-    .await;
-    grid.admin().must("dbDistribute demo -bandwidth 0").await;
-    (2..=4).for_each(|number| grid.restart(number));
-    assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3 instance4", 300));
+        let acknowledged = acknowledged.into_inner().unwrap();
+        let pause = |commits: &[(Instant, u64)]| commits.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap();
+        let (before, meanwhile) = (pause(&acknowledged[..undisturbed]), pause(&acknowledged[undisturbed - 1..]));
+        println!(
+            "longest pause: {before:?} undisturbed, {meanwhile:?} in {} commits of the distribution",
+            acknowledged.len() - undisturbed
+        );
+        assert!(meanwhile <= before + Duration::from_secs(1) + stalled, "{meanwhile:?}, and {before:?} before");
+        let recorded = session.rows("SELECT id FROM history ORDER BY id").await.unwrap();
+        let ids: BTreeSet<u64> = acknowledged.iter().map(|(_, id)| *id).collect();
+        assert!(recorded.iter().map(|row| row[0].as_ref().unwrap().parse::<u64>().unwrap()).eq(ids.iter().copied()));
+        for table in ["branch", "teller", "account"] {
+            let sum = session.number(&format!("SELECT sum(balance) FROM {table}")).await.unwrap();
+            assert_eq!(sum as u64, ids.iter().map(|id| id % 101).sum::<u64>(), "{table}");
+        }
+        let rows = stored(&grid, "account").await;
+        assert!(rows.len() == 6 && rows.iter().all(|rows| rows.abs_diff(ACCOUNTS / 6) < ACCOUNTS / 60), "{rows:?}");
+        assert_eq!(rows.iter().sum::<u64>(), ACCOUNTS);
+        grid.finish().await;
+    }
 
-    // A gateway that starts finds the map without the sets that the database was made with.
-    (2..=4).for_each(|number| grid.kill(number));
-    grid.restart(4);
-    let left = eventually("the newest set answers", SETTLE, async || {
-        let mut session = grid.session(4);
-        session.batch("SET partial_results = on").await?;
-        let rows = session.number("SELECT count(*) FROM parent").await?;
-        ensure!(rows > 0, "it is still loading");
-        Ok(rows)
-    });
-    assert!((50..150).contains(&left.await));
-    grid.finish().await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn t36_t61_t62_instances_are_added_to_the_map_replaced_and_removed() {
+        let options = Options { managers: Some(1), dedicated: true, k: 1, replica_sets: 2, ..Options::default() };
+        let mut grid = Grid::start_with(options).await;
+        grid.session(2).batch(ALL_KINDS).await.unwrap();
+        let counts = async |grid: &Grid| {
+            grid.session(2).number("SELECT count(*) FROM parent JOIN child ON parent = parent.id").await.unwrap()
+        };
+        let holders = async |grid: &Grid| {
+            let entries = map(grid, "it is at rest", |reply| reply.goal == 0).await.map;
+            let holders = entries.into_iter().filter(|entry| entry.slots > 0).map(|entry| entry.instance);
+            Vec::from_iter(holders.collect::<BTreeSet<_>>()).join(" ")
+        };
+        grid.add_until_up(&[1]).await;
+        refused(&grid, "dbDistribute demo -add localhost.instance2", "Error 46").await;
+        grid.admin().must("dbDistribute demo -add localhost.instance4").await;
+        assert!(grid.admin().must("dbDistribute demo -dryRun").await.contains("Nothing was changed"));
+        grid.admin().must("dbDistribute demo -apply").await;
+        assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3 instance4", 300));
+
+        grid.admin().must("dbDistribute demo -remove localhost.instance3 -apply").await;
+        grid.admin().must("dbDestroy demo -instance localhost.instance3 -wait").await;
+        grid.admin()
+            .must("dbDistribute demo -remove localhost.instance4 -replaceWith localhost.instance3 -apply")
+            .await;
+        assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3", 300));
+
+        fill(&grid, "t", 24_000).await;
+        grid.admin().must("dbDistribute demo -bandwidth 1 -add localhost.instance4 -apply -nowait").await;
+        (2..=4).for_each(|number| grid.kill(number));
+        eventually("nobody can be asked", SETTLE, async || {
+            let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await;
+            ensure!(said.err.contains("Could not connect to data instance"), "{}{}", said.out, said.err);
+            Ok(())
+        })
+        .await;
+        grid.admin().must("dbDistribute demo -bandwidth 0").await;
+        (2..=4).for_each(|number| grid.restart(number));
+        assert_eq!((holders(&grid).await.as_str(), counts(&grid).await), ("instance2 instance3 instance4", 300));
+
+        // A gateway that starts finds the map without the sets that the database was made with.
+        (2..=4).for_each(|number| grid.kill(number));
+        grid.restart(4);
+        let left = eventually("the newest set answers", SETTLE, async || {
+            let mut session = grid.session(4);
+            session.batch("SET partial_results = on").await?;
+            let rows = session.number("SELECT count(*) FROM parent").await?;
+            ensure!(rows > 0, "it is still loading");
+            Ok(rows)
+        });
+        assert!((50..150).contains(&left.await));
+        grid.finish().await;
+    }
 }

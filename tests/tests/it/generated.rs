@@ -219,12 +219,6 @@ async fn no_statement_ends_its_session_or_meets_a_bug() {
     run_seeds(first.parse().unwrap()..end.parse().unwrap()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn further_seeds_find_no_bug() {
-    run_seeds(STATEMENTS..STATEMENTS_LONG).await;
-}
-
 async fn run_seeds(seeds: Range<u64>) {
     let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 2, ..Options::default() }).await;
     let mut session = grid.session(1);
@@ -280,4 +274,14 @@ async fn run_seeds(seeds: Range<u64>) {
     );
     assert!(answered >= seeds.count() / 4, "only {answered} were answered: the others say little");
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn further_seeds_find_no_bug() {
+        run_seeds(STATEMENTS..STATEMENTS_LONG).await;
+    }
 }

@@ -101,65 +101,6 @@ async fn code_of(mut session: Session, statement: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
-    // `make soak` lets queries spill until the disk has no room for it.
-    let config = format!(
-        "memory_limit = '256MiB'\n{}",
-        std::env::var("QUORATE_SPILL").unwrap_or("spill_limit = '64MiB'".to_owned())
-    );
-    let mut grid =
-        Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
-    match grid.instance(1).command_in_file_system(1024) {
-        Some(command) => {
-            grid.kill(1);
-            grid.instance(1).start_as(command);
-            grid.settled().await;
-        }
-        None => eprintln!("on the usual disk: no file system can be mounted here"),
-    }
-    let mut modest = grid.session(1);
-    modest
-        .batch("CREATE TABLE greedy (id int PRIMARY KEY, v text); INSERT INTO greedy VALUES (0, 'here')")
-        .await
-        .unwrap();
-    let (bound, gateways, rounds) = ((2 * 256 + 256) << 20, grid.gateways(), Cell::new(0));
-    let greed = async {
-        for (code, statement) in greedy() {
-            let (before, began) = (rounds.get(), Instant::now());
-            let (given, peak) = (code_of(gateways.only(0), &statement).await, grid.instance(1).peak_memory());
-            println!(
-                "{} MiB, {} rounds of another in {:?}: {statement:.60}",
-                peak >> 20,
-                rounds.get() - before,
-                began.elapsed()
-            );
-            assert!(is_like(&given, code) && peak < bound, "{statement:.200}: {given}, {} MiB", peak >> 20);
-            assert!(rounds.get() > before || began.elapsed() < SETTLE / 10, "{statement:.200} has held up another");
-        }
-        let beside_others = async |(code, statement): (&str, String)| {
-            let given = code_of(gateways.only(0), &statement).await;
-            assert!(is_like(&given, code) || given == "53200", "{statement:.200}: {given}");
-        };
-        futures::stream::iter(greedy()).for_each_concurrent(8, beside_others).await;
-    };
-    tokio::select! {
-        () = greed => assert!(rounds.get() > 100),
-        () = stand_by(gateways.only(0), &rounds) => {}
-    }
-    let peak = grid.instance(1).peak_memory();
-    assert!(peak < bound, "{} MiB", peak >> 20);
-    // A wide value does not make a query draw its numbers again.
-    let drawing = "SELECT max(n) FROM (SELECT nextval('s') AS n, repeat('x', g / 2000 * 200000) AS v, g FROM generate_series(1, 2000) g) a \
-        JOIN generate_series(1, 2000) h ON g = h WHERE length(v) <> h";
-    modest.batch("CREATE SEQUENCE s").await.unwrap();
-    assert_eq!(modest.number(drawing).await.unwrap(), 2000);
-    // All is given back.
-    assert_eq!(modest.number("SELECT length(repeat('x', 15000000))").await.unwrap(), 15_000_000);
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_insert_of_very_many_values_has_room_and_is_read_like_a_short_one() {
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);
@@ -227,29 +168,6 @@ async fn long_lists_give_the_answers_of_short_ones() {
     grid.finish().await;
 }
 
-/// Release 496a7fb accepted these with default settings.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn lists_of_many_megabytes_fit_in_the_default_memory_limit() {
-    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
-    let mut session = grid.session(1);
-    let list = |count: i64, item: fn(i64) -> String| Vec::from_iter((0..count).map(item)).join(", ");
-    session.batch("CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int, d int DEFAULT 7)").await.unwrap();
-
-    let rows = list(250_000, |id| format!("({id}, 1, {}, 0)", id % 100));
-    session.batch(&format!("INSERT INTO t VALUES {rows}")).await.unwrap();
-    assert_eq!(session.number("SELECT sum(a + d) FROM t").await.unwrap(), 250_000 * 8);
-
-    let rows = list(400_000, |id| format!("({id}, 2, 0, 0)"));
-    let sum = format!("SELECT sum(a) FROM (VALUES {rows}) v (id, a, b, c)");
-    assert_eq!(session.number(&sum).await.unwrap(), 800_000);
-
-    let even = list(1_500_000, |half| (2 * half).to_string());
-    assert_eq!(session.number(&format!("SELECT cardinality(ARRAY[{even}])")).await.unwrap(), 1_500_000);
-    assert_eq!(session.number(&format!("SELECT count(*) FROM t WHERE b IN ({even})")).await.unwrap(), 125_000);
-    grid.finish().await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn any_gateway_tells_who_waits_for_whom_and_what_statements_have_taken() {
     let grid = Grid::start_with(Options { config: "slow_statement = '1ms'".to_owned(), ..Options::default() }).await;
@@ -297,4 +215,90 @@ async fn any_gateway_tells_who_waits_for_whom_and_what_statements_have_taken() {
     grid.session(3).batch("SELECT pg_stat_statements_reset()").await.unwrap();
     says("SELECT count(*) FROM pg_stat_statements WHERE query LIKE 'UPDATE%'", "0").await;
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn greedy_statements_fail_alone_and_eight_at_once_within_the_stated_memory() {
+        // `make soak` lets queries spill until the disk has no room for it.
+        let config = format!(
+            "memory_limit = '256MiB'\n{}",
+            std::env::var("QUORATE_SPILL").unwrap_or("spill_limit = '64MiB'".to_owned())
+        );
+        let mut grid =
+            Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+        match grid.instance(1).command_in_file_system(1024) {
+            Some(command) => {
+                grid.kill(1);
+                grid.instance(1).start_as(command);
+                grid.settled().await;
+            }
+            None => eprintln!("on the usual disk: no file system can be mounted here"),
+        }
+        let mut modest = grid.session(1);
+        modest
+            .batch("CREATE TABLE greedy (id int PRIMARY KEY, v text); INSERT INTO greedy VALUES (0, 'here')")
+            .await
+            .unwrap();
+        let (bound, gateways, rounds) = ((2 * 256 + 256) << 20, grid.gateways(), Cell::new(0));
+        let greed = async {
+            for (code, statement) in greedy() {
+                let (before, began) = (rounds.get(), Instant::now());
+                let (given, peak) = (code_of(gateways.only(0), &statement).await, grid.instance(1).peak_memory());
+                println!(
+                    "{} MiB, {} rounds of another in {:?}: {statement:.60}",
+                    peak >> 20,
+                    rounds.get() - before,
+                    began.elapsed()
+                );
+                assert!(is_like(&given, code) && peak < bound, "{statement:.200}: {given}, {} MiB", peak >> 20);
+                assert!(rounds.get() > before || began.elapsed() < SETTLE / 10, "{statement:.200} has held up another");
+            }
+            let beside_others = async |(code, statement): (&str, String)| {
+                let given = code_of(gateways.only(0), &statement).await;
+                assert!(is_like(&given, code) || given == "53200", "{statement:.200}: {given}");
+            };
+            futures::stream::iter(greedy()).for_each_concurrent(8, beside_others).await;
+        };
+        tokio::select! {
+            () = greed => assert!(rounds.get() > 100),
+            () = stand_by(gateways.only(0), &rounds) => {}
+        }
+        let peak = grid.instance(1).peak_memory();
+        assert!(peak < bound, "{} MiB", peak >> 20);
+        // A wide value does not make a query draw its numbers again.
+        let drawing = "SELECT max(n) FROM (SELECT nextval('s') AS n, repeat('x', g / 2000 * 200000) AS v, g FROM generate_series(1, 2000) g) a \
+            JOIN generate_series(1, 2000) h ON g = h WHERE length(v) <> h";
+        modest.batch("CREATE SEQUENCE s").await.unwrap();
+        assert_eq!(modest.number(drawing).await.unwrap(), 2000);
+        // All is given back.
+        assert_eq!(modest.number("SELECT length(repeat('x', 15000000))").await.unwrap(), 15_000_000);
+        grid.finish().await;
+    }
+
+    /// Release 496a7fb accepted these with default settings.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn lists_of_many_megabytes_fit_in_the_default_memory_limit() {
+        let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+        let mut session = grid.session(1);
+        let list = |count: i64, item: fn(i64) -> String| Vec::from_iter((0..count).map(item)).join(", ");
+        session.batch("CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int, d int DEFAULT 7)").await.unwrap();
+
+        let rows = list(250_000, |id| format!("({id}, 1, {}, 0)", id % 100));
+        session.batch(&format!("INSERT INTO t VALUES {rows}")).await.unwrap();
+        assert_eq!(session.number("SELECT sum(a + d) FROM t").await.unwrap(), 250_000 * 8);
+
+        let rows = list(400_000, |id| format!("({id}, 2, 0, 0)"));
+        let sum = format!("SELECT sum(a) FROM (VALUES {rows}) v (id, a, b, c)");
+        assert_eq!(session.number(&sum).await.unwrap(), 800_000);
+
+        let even = list(1_500_000, |half| (2 * half).to_string());
+        assert_eq!(session.number(&format!("SELECT cardinality(ARRAY[{even}])")).await.unwrap(), 1_500_000);
+        assert_eq!(session.number(&format!("SELECT count(*) FROM t WHERE b IN ({even})")).await.unwrap(), 125_000);
+        grid.finish().await;
+    }
 }

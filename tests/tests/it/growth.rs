@@ -13,27 +13,6 @@ use crate::demo::ready;
 use crate::topology::{copying, fill, load_of, loads, shown};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn k_rises_and_falls_under_load() {
-    let mut grid =
-        Grid::start_with(Options { instances: 5, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
-            .await;
-    assert!(grid.admin().run(&["gridModify", "-k", "4"]).await.err.starts_with("Error 4:"));
-    Bank::create(&grid.gateways(), 500).await.unwrap();
-    let bank = Bank::start_persistent(&grid.gateways(), 500, 4, 1, 5);
-    for (k, members) in [(3, 3), (5, 5), (3, 3), (1, 1), (2, 3), (3, 3), (2, 3), (1, 1)] {
-        grid.admin().must(&format!("gridModify -k {k} -apply")).await;
-        assert_eq!(loads(&grid).await.iter().sum::<u64>(), 2 * members);
-        assert_eq!(grid.admin().display().await.unwrap().k, k);
-        bank.progress(20).await;
-        grid.verify().await;
-    }
-    let states = bank.finish().await.unwrap().states.lock().unwrap().clone();
-    assert!(states.iter().all(|state| state == "40001"), "{states:?}");
-    (1..=5).for_each(|number| grid.kill(number));
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_only_copy_depends_on_no_newcomer() {
     let mut grid = Grid::start_with(Options { managers: Some(1), k: 1, replica_sets: 1, ..Options::default() }).await;
     fill(&grid, "t", 8000).await;
@@ -124,4 +103,29 @@ async fn t139_a_demo_of_one_becomes_three_hosts_by_following_the_manual() {
     run("gamma", &sql("10.0.1.3", "INSERT INTO own VALUES (3)")).await.unwrap();
     eventually("the others manage", SETTLE, async || run("beta", "quorate-admin --at 10.0.0.2:7510 dbStatus").await)
         .await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn k_rises_and_falls_under_load() {
+        let mut grid =
+            Grid::start_with(Options { instances: 5, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
+                .await;
+        assert!(grid.admin().run(&["gridModify", "-k", "4"]).await.err.starts_with("Error 4:"));
+        Bank::create(&grid.gateways(), 500).await.unwrap();
+        let bank = Bank::start_persistent(&grid.gateways(), 500, 4, 1, 5);
+        for (k, members) in [(3, 3), (5, 5), (3, 3), (1, 1), (2, 3), (3, 3), (2, 3), (1, 1)] {
+            grid.admin().must(&format!("gridModify -k {k} -apply")).await;
+            assert_eq!(loads(&grid).await.iter().sum::<u64>(), 2 * members);
+            assert_eq!(grid.admin().display().await.unwrap().k, k);
+            bank.progress(20).await;
+            grid.verify().await;
+        }
+        let states = bank.finish().await.unwrap().states.lock().unwrap().clone();
+        assert!(states.iter().all(|state| state == "40001"), "{states:?}");
+        (1..=5).for_each(|number| grid.kill(number));
+        grid.finish().await;
+    }
 }

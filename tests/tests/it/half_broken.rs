@@ -98,14 +98,6 @@ async fn a_host_that_receives_no_large_packets_gives_up_its_leaderships() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn large_packets_may_also_be_lost_outbound_or_on_one_link() {
-    loses_large_packets(&[(1, 2), (1, 3)], NAMES_HOST).await;
-    loses_large_packets(&[(1, 2), (1, 3), (2, 1), (3, 1)], NAMES_HOST).await;
-    loses_large_packets(&[(2, 1)], "Large packets are lost between localhost.instance1 and localhost.instance2").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_host_that_is_cut_off_sends_clients_and_operators_to_the_others() {
     let ((mut grid, address), victim) = (with_victim().await, 1);
     grid.link_all(victim, Link::Silent);
@@ -129,32 +121,6 @@ async fn a_host_that_is_cut_off_sends_clients_and_operators_to_the_others() {
     assert!(alone.starts_with("STALE") && alone.contains("It may itself be cut off"), "{alone}");
     grid.network().heal();
     readiness_becomes(&address, 200).await;
-    grid.finish().await;
-}
-
-/// The sound hosts are a majority of every replica set, so no commit has to wait for that disk, also where it leads.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {
-    let mut grid = Grid::start().await;
-    grid.kill(3);
-    let folder = with_ailing_disk(&mut grid).await;
-    grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
-    for (fault, first_id) in [("slow", 0), ("hangs", 1000)] {
-        grid.leaders_spread().await;
-        std::fs::write(folder.path().join(fault), "").unwrap();
-        is_served_by(&grid, [1, 2], first_id).await;
-        if fault == "hangs" {
-            verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
-        } else {
-            // Long enough for several syncs, each of which outlasts the election timeout.
-            tokio::time::sleep(Duration::from_secs(3)).await;
-        }
-        is_served_by(&grid, [1, 2], first_id + 500).await;
-        std::fs::remove_file(folder.path().join(fault)).unwrap();
-        grid.settled().await;
-    }
-    assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 240);
     grid.finish().await;
 }
 
@@ -200,4 +166,44 @@ async fn stalls_of_the_whole_grid_cause_no_election_and_a_warning() {
     status_says(&grid, "localhost.instance2 keeps stalling for longer than the election timeout").await;
     assert_eq!(elections(&grid).await, before);
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn large_packets_may_also_be_lost_outbound_or_on_one_link() {
+        loses_large_packets(&[(1, 2), (1, 3)], NAMES_HOST).await;
+        loses_large_packets(&[(1, 2), (1, 3), (2, 1), (3, 1)], NAMES_HOST).await;
+        loses_large_packets(&[(2, 1)], "Large packets are lost between localhost.instance1 and localhost.instance2")
+            .await;
+    }
+
+    /// The sound hosts are a majority of every replica set, so no commit has to wait for that disk, also where it
+    /// leads.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn a_host_whose_disk_is_slow_or_hangs_does_not_stop_the_others() {
+        let mut grid = Grid::start().await;
+        grid.kill(3);
+        let folder = with_ailing_disk(&mut grid).await;
+        grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY, v text)").await.unwrap();
+        for (fault, first_id) in [("slow", 0), ("hangs", 1000)] {
+            grid.leaders_spread().await;
+            std::fs::write(folder.path().join(fault), "").unwrap();
+            is_served_by(&grid, [1, 2], first_id).await;
+            if fault == "hangs" {
+                verdict(&grid, "the disk of instance localhost.instance3 is not responding").await;
+            } else {
+                // Long enough for several syncs, each of which outlasts the election timeout.
+                tokio::time::sleep(Duration::from_secs(3)).await;
+            }
+            is_served_by(&grid, [1, 2], first_id + 500).await;
+            std::fs::remove_file(folder.path().join(fault)).unwrap();
+            grid.settled().await;
+        }
+        assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 240);
+        grid.finish().await;
+    }
 }

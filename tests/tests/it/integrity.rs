@@ -205,43 +205,6 @@ async fn changes_of_a_busy_table_get_through_and_its_writers_wait() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is_killed() {
-    let mut grid = Grid::start().await;
-    let [mut doomed, mut other, _] = sessions_with(&grid, "CREATE TABLE t (id int PRIMARY KEY, n int)").await;
-    for tenth in 0..10 {
-        other
-            .batch(&format!("INSERT INTO t SELECT i, i FROM generate_series({tenth}00000, {tenth}99999) i"))
-            .await
-            .unwrap();
-    }
-    other.batch("SET statement_timeout = 200").await.unwrap();
-    assert_eq!(other.refused("CREATE INDEX by_n ON t (n)").await, "57014");
-    other.batch("RESET statement_timeout").await.unwrap();
-    assert_eq!(
-        other.refused("CREATE UNIQUE INDEX by_n ON t ((n % 5000))").await,
-        "23505",
-        "and the first was taken back"
-    );
-
-    let load =
-        Load::start(&grid, 2, |rng| format!("UPDATE t SET n = -n WHERE id = {}", rng.random_range(0..1_000_000)));
-    let killing = async {
-        becomes_true(&grid, 2, SETTLE, "SELECT count(*) = 1 FROM pg_stat_progress_create_index WHERE tuples_done > 0")
-            .await;
-        grid.kill(1);
-    };
-    let (cut_off, ()) = tokio::join!(doomed.batch("CREATE INDEX by_n ON t (n)"), killing);
-    assert!(matches!(cut_off, Err(Failure::Unknown(_))), "{cut_off:?}");
-    grid.restart(1);
-    becomes_true(&grid, 2, 10 * SETTLE, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass").await;
-    load.finish().await;
-    let plan = format!("{:?}", other.rows("EXPLAIN SELECT id FROM t WHERE n IN (7, -7)").await);
-    assert!(plan.contains("Index only scan on t using by_n"), "{plan}");
-    grid.finish().await;
-}
-
 /// The Raft log entries of all replica sets so far.
 async fn log_entries(address: &str) -> u64 {
     let metrics = get(address, "/metrics").await.unwrap().1;
@@ -362,4 +325,51 @@ async fn very_many_children_get_their_numbers_in_one_statement() {
     session.batch("INSERT INTO child (p) SELECT id FROM parent").await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM child").await.unwrap(), 100_000);
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn an_index_over_a_million_rows_is_built_under_load_though_its_instance_is_killed() {
+        let mut grid = Grid::start().await;
+        let [mut doomed, mut other, _] = sessions_with(&grid, "CREATE TABLE t (id int PRIMARY KEY, n int)").await;
+        for tenth in 0..10 {
+            other
+                .batch(&format!("INSERT INTO t SELECT i, i FROM generate_series({tenth}00000, {tenth}99999) i"))
+                .await
+                .unwrap();
+        }
+        other.batch("SET statement_timeout = 200").await.unwrap();
+        assert_eq!(other.refused("CREATE INDEX by_n ON t (n)").await, "57014");
+        other.batch("RESET statement_timeout").await.unwrap();
+        assert_eq!(
+            other.refused("CREATE UNIQUE INDEX by_n ON t ((n % 5000))").await,
+            "23505",
+            "and the first was taken back"
+        );
+
+        let load =
+            Load::start(&grid, 2, |rng| format!("UPDATE t SET n = -n WHERE id = {}", rng.random_range(0..1_000_000)));
+        let killing = async {
+            becomes_true(
+                &grid,
+                2,
+                SETTLE,
+                "SELECT count(*) = 1 FROM pg_stat_progress_create_index WHERE tuples_done > 0",
+            )
+            .await;
+            grid.kill(1);
+        };
+        let (cut_off, ()) = tokio::join!(doomed.batch("CREATE INDEX by_n ON t (n)"), killing);
+        assert!(matches!(cut_off, Err(Failure::Unknown(_))), "{cut_off:?}");
+        grid.restart(1);
+        becomes_true(&grid, 2, 10 * SETTLE, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass")
+            .await;
+        load.finish().await;
+        let plan = format!("{:?}", other.rows("EXPLAIN SELECT id FROM t WHERE n IN (7, -7)").await);
+        assert!(plan.contains("Index only scan on t using by_n"), "{plan}");
+        grid.finish().await;
+    }
 }

@@ -49,12 +49,6 @@ async fn keywords_of_other_dialects_are_names() {
     compare(|word| words.split(' ').any(|listed| listed == word)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn all_keywords_are_names_as_in_postgresql() {
-    compare(|_| true).await;
-}
-
 async fn compare(is_selected: impl Fn(&str) -> bool) {
     let options = Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() };
     let (grid, postgres) = tokio::join!(Grid::start_with(options), Postgres::start());
@@ -89,4 +83,14 @@ async fn compare(is_selected: impl Fn(&str) -> bool) {
     let policy = "CREATE TABLE k (top int); CREATE POLICY p ON k USING (EXISTS (SELECT top FROM k settings))";
     ours.batch(policy).await.unwrap();
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn all_keywords_are_names_as_in_postgresql() {
+        compare(|_| true).await;
+    }
 }

@@ -18,46 +18,6 @@ async fn reads(session: &mut Session, sql: &str) -> (i64, i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_scan_uses_other_replicas_but_does_not_need_them() {
-    let mut grid = Grid::start().await;
-    let mut session = grid.session(1);
-    session.batch("CREATE TABLE t (id bigint PRIMARY KEY, n bigint, noise bytea)").await.unwrap();
-    // These rows do not compress, and overflow the write buffers.
-    let noise = Vec::from_iter((0..16).map(|part| format!("sha512((i * 16 + {part})::text::bytea)"))).join(" || ");
-    for first in (1..=ROWS).step_by(2000) {
-        let insert = format!("INSERT INTO t SELECT i, i, {noise} FROM generate_series({first}, {first} + 1999) i");
-        session.batch(&insert).await.unwrap();
-    }
-    let sum = "SELECT sum(n) FROM t";
-    eventually("pages are read at other replicas", SETTLE, || async {
-        let (rows, round_trips) = reads(&mut grid.session(1), sum).await;
-        ensure!(rows == ROWS && round_trips > SNAPSHOT_ROUND_TRIPS + 2, "{rows} rows in {round_trips} round trips");
-        Ok(())
-    })
-    .await;
-
-    // Every replica must show the commit that was just acknowledged.
-    let mut total = ROWS * (ROWS + 1) / 2;
-    for gateway in [1, 2, 3, 1, 2, 3] {
-        session.batch("UPDATE t SET n = n + 1 WHERE id BETWEEN 59000 AND 59029").await.unwrap();
-        total += 30;
-        assert_eq!(grid.session(gateway).number(sum).await.unwrap(), total);
-    }
-    assert_eq!(session.refused("SELECT sum(1 / (n - 50000)) FROM t").await, "22012");
-
-    // The block keeps its global read snapshot, so its scans go on asking the instance that has failed.
-    session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await.unwrap();
-    assert_eq!(session.number(sum).await.unwrap(), total);
-    grid.instance(3).signal("STOP");
-    assert_eq!(session.number(sum).await.unwrap(), total);
-    grid.kill(3);
-    assert_eq!(session.number(sum).await.unwrap(), total);
-    session.batch("COMMIT").await.unwrap();
-    grid.restart(3);
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_long_ordered_scan_does_not_read_the_rest_of_longer_pages_again() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
@@ -85,4 +45,48 @@ async fn a_long_ordered_scan_does_not_read_the_rest_of_longer_pages_again() {
     assert_eq!(session.rows("FETCH ALL FROM c").await.err().unwrap().code(), Some("22012"));
     session.batch("ROLLBACK").await.unwrap();
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_large_scan_uses_other_replicas_but_does_not_need_them() {
+        let mut grid = Grid::start().await;
+        let mut session = grid.session(1);
+        session.batch("CREATE TABLE t (id bigint PRIMARY KEY, n bigint, noise bytea)").await.unwrap();
+        // These rows do not compress, and overflow the write buffers.
+        let noise = Vec::from_iter((0..16).map(|part| format!("sha512((i * 16 + {part})::text::bytea)"))).join(" || ");
+        for first in (1..=ROWS).step_by(2000) {
+            let insert = format!("INSERT INTO t SELECT i, i, {noise} FROM generate_series({first}, {first} + 1999) i");
+            session.batch(&insert).await.unwrap();
+        }
+        let sum = "SELECT sum(n) FROM t";
+        eventually("pages are read at other replicas", SETTLE, || async {
+            let (rows, round_trips) = reads(&mut grid.session(1), sum).await;
+            ensure!(rows == ROWS && round_trips > SNAPSHOT_ROUND_TRIPS + 2, "{rows} rows in {round_trips} round trips");
+            Ok(())
+        })
+        .await;
+
+        // Every replica must show the commit that was just acknowledged.
+        let mut total = ROWS * (ROWS + 1) / 2;
+        for gateway in [1, 2, 3, 1, 2, 3] {
+            session.batch("UPDATE t SET n = n + 1 WHERE id BETWEEN 59000 AND 59029").await.unwrap();
+            total += 30;
+            assert_eq!(grid.session(gateway).number(sum).await.unwrap(), total);
+        }
+        assert_eq!(session.refused("SELECT sum(1 / (n - 50000)) FROM t").await, "22012");
+
+        // The block keeps its global read snapshot, so its scans go on asking the instance that has failed.
+        session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await.unwrap();
+        assert_eq!(session.number(sum).await.unwrap(), total);
+        grid.instance(3).signal("STOP");
+        assert_eq!(session.number(sum).await.unwrap(), total);
+        grid.kill(3);
+        assert_eq!(session.number(sum).await.unwrap(), total);
+        session.batch("COMMIT").await.unwrap();
+        grid.restart(3);
+        grid.finish().await;
+    }
 }

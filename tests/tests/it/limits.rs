@@ -47,29 +47,6 @@ async fn a_row_too_large_is_refused_and_a_large_one_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_large_rows_are_read_and_changed_in_one_statement_wherever_they_are() {
-    // One copy, and all rows in one replica set: 75 MB are more than one message between instances holds.
-    let grid = Grid::start_with(Options { k: 1, ..Options::default() }).await;
-    let mut session = grid.session(1);
-    session
-        .batch(
-            "CREATE TABLE t (shelf integer, id integer, seen integer NOT NULL, v text, PRIMARY KEY (shelf, id)) DISTRIBUTE BY HASH (shelf); \
-             INSERT INTO t SELECT 1, i, 0, repeat('x', 1000000) FROM generate_series(1, 75) AS g(i)",
-        )
-        .await
-        .unwrap();
-    let ids = (1..=75).map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
-    for number in 1..=3 {
-        let mut session = grid.session(number);
-        session.batch("UPDATE t SET seen = seen + 1").await.unwrap();
-        let by_key = format!("SELECT sum(length(v)) FROM t WHERE shelf = 1 AND id IN ({ids})");
-        assert_eq!(session.number(&by_key).await.unwrap(), 75_000_000);
-    }
-    assert_eq!(session.number("SELECT sum(seen) FROM t").await.unwrap(), 3 * 75);
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_table_has_at_most_1600_columns_and_32_in_its_key() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
@@ -191,4 +168,31 @@ async fn a_transaction_above_its_memory_is_staged_and_stays_atomic() {
     assert_eq!(grid.session(3).number("SELECT count(*) FROM t").await.unwrap(), 50_000);
     assert_eq!(session.refused(fill).await, "23505", "a duplicate within it is found and named");
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn many_large_rows_are_read_and_changed_in_one_statement_wherever_they_are() {
+        // One copy, and all rows in one replica set: 75 MB are more than one message between instances holds.
+        let grid = Grid::start_with(Options { k: 1, ..Options::default() }).await;
+        let mut session = grid.session(1);
+        session
+            .batch(
+                "CREATE TABLE t (shelf integer, id integer, seen integer NOT NULL, v text, PRIMARY KEY (shelf, id)) DISTRIBUTE BY HASH (shelf); \
+                 INSERT INTO t SELECT 1, i, 0, repeat('x', 1000000) FROM generate_series(1, 75) AS g(i)",
+            )
+            .await
+            .unwrap();
+        let ids = (1..=75).map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
+        for number in 1..=3 {
+            let mut session = grid.session(number);
+            session.batch("UPDATE t SET seen = seen + 1").await.unwrap();
+            let by_key = format!("SELECT sum(length(v)) FROM t WHERE shelf = 1 AND id IN ({ids})");
+            assert_eq!(session.number(&by_key).await.unwrap(), 75_000_000);
+        }
+        assert_eq!(session.number("SELECT sum(seen) FROM t").await.unwrap(), 3 * 75);
+        grid.finish().await;
+    }
 }

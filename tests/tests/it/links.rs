@@ -66,33 +66,6 @@ async fn t21_an_isolated_instance_neither_serves_nor_holds_the_others_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn money_stays_right_while_links_are_cut_in_one_direction_and_slowed() {
-    let grid = Grid::start_with(proxied()).await;
-    let gateways = grid.gateways();
-    Bank::create(&gateways, 40).await.unwrap();
-    let bank = Bank::start(&gateways, 40, 6, 2, 21);
-    for (from, to) in [(1, 2), (2, 3), (3, 1)] {
-        for link in [Link::Silent, Link::Open(Duration::from_millis(80))] {
-            let before = bank.committed();
-            grid.network().set(from, to, link);
-            eventually("transfers under a broken link", SETTLE, async || {
-                anyhow::ensure!(
-                    bank.committed() > before + 200,
-                    "{} since the link {from} → {to} became {link:?}",
-                    bank.committed() - before
-                );
-                Ok(())
-            })
-            .await;
-            grid.network().heal();
-        }
-    }
-    grid.settled().await;
-    bank.finish().await.unwrap();
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn t19_all_connections_broken_at_once_are_made_again_without_a_restart() {
     let mut grid = Grid::start_with(proxied()).await;
     grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
@@ -119,40 +92,71 @@ async fn t19_all_connections_broken_at_once_are_made_again_without_a_restart() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn instances_that_cannot_speak_to_each_other_serve_by_way_of_the_third() {
-    let grid = Grid::start_with(proxied()).await;
-    grid.session(1)
-        .batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint); INSERT INTO t SELECT i, 0 FROM generate_series(1, 30) AS g(i)")
-        .await
-        .unwrap();
-    for (from, to, link) in [(1, 2, Link::Silent), (3, 2, Link::Refused), (1, 3, Link::Silent)] {
-        grid.leaders_spread().await;
-        grid.network().set(from, to, link);
-        let start = Instant::now();
-        for number in 1..=3 {
-            // The rows are in all three replica sets, whose leaders are on three instances.
-            let change = "UPDATE t SET v = v + 1";
-            let commits = async || Ok(grid.session(number).batch(change).await?);
-            eventually("the gateway commits", Duration::from_secs(10), commits).await;
-            let mut session = grid.session(number);
-            let first = start.elapsed();
-            let (mut slowest, stalls) = (Duration::ZERO, Stalls::watch());
-            for _ in 0..50 {
-                let begun = Instant::now();
-                session.batch(change).await.unwrap();
-                slowest = slowest.max(begun.elapsed());
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn money_stays_right_while_links_are_cut_in_one_direction_and_slowed() {
+        let grid = Grid::start_with(proxied()).await;
+        let gateways = grid.gateways();
+        Bank::create(&gateways, 40).await.unwrap();
+        let bank = Bank::start(&gateways, 40, 6, 2, 21);
+        for (from, to) in [(1, 2), (2, 3), (3, 1)] {
+            for link in [Link::Silent, Link::Open(Duration::from_millis(80))] {
+                let before = bank.committed();
+                grid.network().set(from, to, link);
+                eventually("transfers under a broken link", SETTLE, async || {
+                    anyhow::ensure!(
+                        bank.committed() > before + 200,
+                        "{} since the link {from} → {to} became {link:?}",
+                        bank.committed() - before
+                    );
+                    Ok(())
+                })
+                .await;
+                grid.network().heal();
             }
-            // To notice that an instance is silent takes 3 s; that happens once.
-            assert!(
-                slowest < Duration::from_secs(2) + stalls.total(),
-                "instance{number}: {slowest:?} for a commit after the first, {first:?} after {from} → {to}"
-            );
         }
-        grid.network().heal();
         grid.settled().await;
+        bank.finish().await.unwrap();
+        grid.finish().await;
     }
-    assert_eq!(grid.session(1).number("SELECT count(DISTINCT v) FROM t").await.unwrap(), 1);
-    grid.finish().await;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn instances_that_cannot_speak_to_each_other_serve_by_way_of_the_third() {
+        let grid = Grid::start_with(proxied()).await;
+        grid.session(1)
+            .batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint); INSERT INTO t SELECT i, 0 FROM generate_series(1, 30) AS g(i)")
+            .await
+            .unwrap();
+        for (from, to, link) in [(1, 2, Link::Silent), (3, 2, Link::Refused), (1, 3, Link::Silent)] {
+            grid.leaders_spread().await;
+            grid.network().set(from, to, link);
+            let start = Instant::now();
+            for number in 1..=3 {
+                // The rows are in all three replica sets, whose leaders are on three instances.
+                let change = "UPDATE t SET v = v + 1";
+                let commits = async || Ok(grid.session(number).batch(change).await?);
+                eventually("the gateway commits", Duration::from_secs(10), commits).await;
+                let mut session = grid.session(number);
+                let first = start.elapsed();
+                let (mut slowest, stalls) = (Duration::ZERO, Stalls::watch());
+                for _ in 0..50 {
+                    let begun = Instant::now();
+                    session.batch(change).await.unwrap();
+                    slowest = slowest.max(begun.elapsed());
+                }
+                // To notice that an instance is silent takes 3 s; that happens once.
+                assert!(
+                    slowest < Duration::from_secs(2) + stalls.total(),
+                    "instance{number}: {slowest:?} for a commit after the first, {first:?} after {from} → {to}"
+                );
+            }
+            grid.network().heal();
+            grid.settled().await;
+        }
+        assert_eq!(grid.session(1).number("SELECT count(DISTINCT v) FROM t").await.unwrap(), 1);
+        grid.finish().await;
+    }
 }

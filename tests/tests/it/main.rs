@@ -1,4 +1,6 @@
-//! The grid as its users see it: real processes, real disks, real kills. Each module is a promise; each test starts its own grid.
+//! The grid as its users see it: real processes, real disks, real kills. Each test starts its own grid.
+//!
+//! Tests in a module named `long` run only in `make test-long`.
 
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 

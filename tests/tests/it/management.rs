@@ -267,69 +267,76 @@ async fn undisturbed(session: &mut Session, sql: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn t118_t119_databases_work_without_any_management_instance() {
-    const ROUNDS: i64 = 30;
-    // Of the two sets one lies on the management instances, and the other one on the others.
-    let mut grid = managed_by(MANAGERS, 6, 2).await;
-    let shown = grid.admin().display().await.unwrap();
-    assert_eq!(shown.instances.iter().filter(|instance| instance.management).count(), MANAGERS);
-    let (lost, kept) = (sets_of(&grid, true).await, sets_of(&grid, false).await);
-    assert!(lost.len() == 1 && kept.len() == 1 && lost != kept, "{lost:?}, {kept:?}");
-    let mut session = grid.session(4);
-    session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
-    session.batch(&format!("INSERT INTO t SELECT i, 0 FROM generate_series(1, {ROWS}) AS g(i)")).await.unwrap();
-    let mut sessions: Vec<Session> = (4..=6).map(|number| grid.session(number)).collect();
-    for session in &mut sessions {
-        assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), ROWS);
-    }
-    (1..=MANAGERS).for_each(|number| grid.kill(number));
-    // With them went one of the sets. What cannot be read lies there.
-    let attempts = (1..=ROWS).map(|id| {
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn t118_t119_databases_work_without_any_management_instance() {
+        const ROUNDS: i64 = 30;
+        // Of the two sets one lies on the management instances, and the other one on the others.
+        let mut grid = managed_by(MANAGERS, 6, 2).await;
+        let shown = grid.admin().display().await.unwrap();
+        assert_eq!(shown.instances.iter().filter(|instance| instance.management).count(), MANAGERS);
+        let (lost, kept) = (sets_of(&grid, true).await, sets_of(&grid, false).await);
+        assert!(lost.len() == 1 && kept.len() == 1 && lost != kept, "{lost:?}, {kept:?}");
         let mut session = grid.session(4);
-        async move { (id, session.number(&format!("SELECT v FROM t WHERE id = {id}")).await) }
-    });
-    let mut ids = Vec::new();
-    for (id, attempt) in join_all(attempts).await {
-        match attempt {
-            Ok(_) => ids.push(id),
-            Err(failure) => {
-                let down = format!("replica set {} is down", lost.first().unwrap());
-                assert!(failure.to_string().contains(&down), "{failure}");
+        session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
+        session.batch(&format!("INSERT INTO t SELECT i, 0 FROM generate_series(1, {ROWS}) AS g(i)")).await.unwrap();
+        let mut sessions: Vec<Session> = (4..=6).map(|number| grid.session(number)).collect();
+        for session in &mut sessions {
+            assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), ROWS);
+        }
+        (1..=MANAGERS).for_each(|number| grid.kill(number));
+        // With them went one of the sets. What cannot be read lies there.
+        let attempts = (1..=ROWS).map(|id| {
+            let mut session = grid.session(4);
+            async move { (id, session.number(&format!("SELECT v FROM t WHERE id = {id}")).await) }
+        });
+        let mut ids = Vec::new();
+        for (id, attempt) in join_all(attempts).await {
+            match attempt {
+                Ok(_) => ids.push(id),
+                Err(failure) => {
+                    let down = format!("replica set {} is down", lost.first().unwrap());
+                    assert!(failure.to_string().contains(&down), "{failure}");
+                }
             }
         }
-    }
-    assert!(!ids.is_empty() && ids.len() < ROWS as usize, "rows of one set of two: {ids:?}");
-    for round in 1..=ROUNDS {
-        let session = &mut sessions[round as usize % 3];
-        for id in &ids {
-            undisturbed(session, &format!("DELETE FROM t WHERE id = {id}")).await;
-            undisturbed(session, &format!("INSERT INTO t VALUES ({id}, {round})")).await;
-            undisturbed(session, &format!("UPDATE t SET v = v + 1 WHERE id = {id}")).await;
-            undisturbed(session, &format!("SELECT v FROM t WHERE id = {id}")).await;
+        assert!(!ids.is_empty() && ids.len() < ROWS as usize, "rows of one set of two: {ids:?}");
+        for round in 1..=ROUNDS {
+            let session = &mut sessions[round as usize % 3];
+            for id in &ids {
+                undisturbed(session, &format!("DELETE FROM t WHERE id = {id}")).await;
+                undisturbed(session, &format!("INSERT INTO t VALUES ({id}, {round})")).await;
+                undisturbed(session, &format!("UPDATE t SET v = v + 1 WHERE id = {id}")).await;
+                undisturbed(session, &format!("SELECT v FROM t WHERE id = {id}")).await;
+            }
         }
-    }
-    let admin = Admin::new([grid.instance(4).peer_port]);
-    let status = admin.run(&["dbStatus", DATABASE]).await;
-    assert_eq!(status.code, 3, "{status:?}");
-    assert!(status.err.contains("The grid's management is unavailable at the moment"), "{status:?}");
-    assert!(status.err.contains("management instances"), "it says what is missing: {status:?}");
-    let change = admin.run(&["dbClose", DATABASE]).await;
-    assert_eq!(change.code, 3, "{change:?}");
-    // A data instance that is restarted meanwhile goes on with the orders that it had: it lets clients in, and its copy counts.
-    grid.kill(6);
-    grid.restart(6);
-    eventually("the restarted instance takes sessions", SETTLE, async || Ok(grid.session(6).batch("SELECT 1").await?))
+        let admin = Admin::new([grid.instance(4).peer_port]);
+        let status = admin.run(&["dbStatus", DATABASE]).await;
+        assert_eq!(status.code, 3, "{status:?}");
+        assert!(status.err.contains("The grid's management is unavailable at the moment"), "{status:?}");
+        assert!(status.err.contains("management instances"), "it says what is missing: {status:?}");
+        let change = admin.run(&["dbClose", DATABASE]).await;
+        assert_eq!(change.code, 3, "{change:?}");
+        // A data instance that is restarted meanwhile goes on with the orders that it had: it lets clients in, and its
+        // copy counts.
+        grid.kill(6);
+        grid.restart(6);
+        eventually("the restarted instance takes sessions", SETTLE, async || {
+            Ok(grid.session(6).batch("SELECT 1").await?)
+        })
         .await;
-    grid.kill(4);
-    eventually("two of three copies are a majority", SETTLE, async || {
-        Ok(grid.session(5).batch(&format!("UPDATE t SET v = v WHERE id = {}", ids[0])).await?)
-    })
-    .await;
-    (1..=4).for_each(|number| grid.restart(number));
-    grid.settled().await;
-    let mut session = grid.session(1);
-    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), ROWS);
-    assert_eq!(session.number("SELECT sum(v) FROM t").await.unwrap(), ids.len() as i64 * (ROUNDS + 1));
-    grid.finish().await;
+        grid.kill(4);
+        eventually("two of three copies are a majority", SETTLE, async || {
+            Ok(grid.session(5).batch(&format!("UPDATE t SET v = v WHERE id = {}", ids[0])).await?)
+        })
+        .await;
+        (1..=4).for_each(|number| grid.restart(number));
+        grid.settled().await;
+        let mut session = grid.session(1);
+        assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), ROWS);
+        assert_eq!(session.number("SELECT sum(v) FROM t").await.unwrap(), ids.len() as i64 * (ROUNDS + 1));
+        grid.finish().await;
+    }
 }

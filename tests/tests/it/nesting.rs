@@ -69,22 +69,6 @@ async fn outcome(session: &mut Session, sql: &str, timeout: &str, description: &
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn each_construct_can_be_repeated() {
-    let (grid, mut session) = start().await;
-    let files = [(EXPRESSIONS, 10_000, "SELECT {x} FROM t"), (STATEMENTS, 10_000, "{x}"), (CHAINS, 140, "{x}")];
-    for (file, most, context) in files {
-        for (most, template) in templates(file, most) {
-            let template = context.replace("{x}", &template.replace("{x}", "g"));
-            for count in COUNTS.into_iter().filter(|count| *count < most).chain([most]) {
-                outcome(&mut session, &expand(&template, count), "200ms", &format!("{count} × {template}")).await;
-            }
-        }
-    }
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn constructs_can_be_mixed() {
     let seed = std::env::var("QUORATE_SEED").map_or(0, |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
@@ -128,4 +112,24 @@ async fn deep_statements_run_up_to_the_limits() {
         assert_eq!(outcome(&mut session, &expand(template, count), "0", template).await, expected, "{template}");
     }
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn each_construct_can_be_repeated() {
+        let (grid, mut session) = start().await;
+        let files = [(EXPRESSIONS, 10_000, "SELECT {x} FROM t"), (STATEMENTS, 10_000, "{x}"), (CHAINS, 140, "{x}")];
+        for (file, most, context) in files {
+            for (most, template) in templates(file, most) {
+                let template = context.replace("{x}", &template.replace("{x}", "g"));
+                for count in COUNTS.into_iter().filter(|count| *count < most).chain([most]) {
+                    outcome(&mut session, &expand(&template, count), "200ms", &format!("{count} × {template}")).await;
+                }
+            }
+        }
+        grid.finish().await;
+    }
 }

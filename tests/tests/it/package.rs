@@ -118,93 +118,6 @@ fn manual() -> Vec<(String, String)> {
     commands
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
-    let hosts = Hosts::make(&NAMES).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let mut package = Command::new("../scripts/package");
-    package.arg(program("quorate").parent().unwrap()).arg(folder.path()).env("PACKAGE_LEVEL", "0");
-    output(package).await.unwrap();
-    let mut machines = Machines::boot(&hosts, folder.path()).await.expect("overlays can be mounted");
-    machines.run("laptop", "tar -xf ../*.tar.gz; cp quorate-*/bin/* /usr/bin").await.unwrap();
-
-    let mut services = Vec::new();
-    let commands = manual();
-    let count = |(prompt, line): &(String, String)| if prompt == "each#" || line.starts_with("for ") { 3 } else { 1 };
-    assert!(commands[1..].iter().map(count).sum::<usize>() <= 8);
-    for (prompt, line) in commands {
-        if prompt == "each#" {
-            for host in &NAMES[..3] {
-                machines.run(host, &line).await.unwrap();
-            }
-        } else if line.starts_with("export") {
-            machines.exports += &format!("{line}\n");
-        } else if line.contains("dbStatus") {
-            let is_healthy = format!("{line} | grep '^Database app: healthy' | grep -v 'not open'");
-            eventually("the grid forms", SETTLE, async || machines.run("laptop", &is_healthy).await).await;
-        } else {
-            machines.run("laptop", &line).await.unwrap();
-        }
-        if line.contains("ssh") {
-            machines.run("laptop", &line).await.unwrap();
-            let refused = machines.run("laptop", "ssh root@beta sh <alpha.sh").await.unwrap_err();
-            assert!(refused.to_string().contains("Nothing was changed"), "{refused}");
-            for host in &NAMES[..3] {
-                machines.run(host, "grep -x 'enable --now quorate' /var/systemctl.log").await.unwrap();
-                services.push(machines.start_service(host).await);
-            }
-        }
-    }
-
-    machines.exports += "export PGUSER=shop PGPASSWORD='choose one' PGSSLROOTCERT=$PWD/ann/ca.crt\n";
-    machines
-        .run("laptop", "psql -c 'CREATE TABLE visit (id serial PRIMARY KEY); INSERT INTO visit DEFAULT VALUES'")
-        .await
-        .unwrap();
-    for (program, host) in ["verify_full.py", "verify_full.js", "VerifyFull.java"].into_iter().zip(NAMES) {
-        let driver = crate::drivers::command(&[program]);
-        let (driver, directory) = (driver.as_std(), std::fs::canonicalize("drivers").unwrap());
-        let words = [driver.get_program()].into_iter().chain(driver.get_args());
-        let mut command =
-            machines.command("laptop", &format!("cd '{}'; PGHOST={host} \"$0\" \"$@\"", directory.display()));
-        command.args(words).envs(driver.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        assert_eq!(output(command).await.unwrap(), "shop 1\n", "{program}");
-    }
-    for (settings, why) in [
-        ("PGSSLMODE=disable", "require TLS"),
-        ("PGHOST=10.0.0.1", "does not match"),
-        ("PGPASSWORD=x", "authentication failed"),
-    ] {
-        let refused = machines.run("laptop", &format!("{settings} psql -c 'SELECT 1'")).await.unwrap_err();
-        assert!(refused.to_string().contains(why), "{refused}");
-    }
-    let probe =
-        |host| format!("exec 3<>/dev/tcp/{host}/7520; printf 'GET /ready HTTP/1.0\\r\\n\\r\\n' >&3; grep -x ready <&3");
-    eventually("it is ready", SETTLE, async || machines.run("beta", &probe("127.0.0.1")).await).await;
-    assert!(machines.run("laptop", &probe("beta")).await.is_err());
-    let modes =
-        machines.run("alpha", "stat -c '%a %U' /etc/quorate /etc/quorate/certificates/tls.key /var/lib/quorate").await;
-    assert_eq!(modes.unwrap(), "750 root\n600 quorate\n700 quorate\n");
-    machines.run("alpha", "test -e /etc/quorate/bootstrapped/quorate.grid1").await.unwrap();
-    machines
-        .run("alpha", "dpkg -L quorate | grep -c 'quorate-start.1.gz\\|completions/quorate-admin$' | grep -x 2")
-        .await
-        .unwrap();
-
-    let control = "dpkg -s quorate | grep -x 'Maintainer: .* <.*@.*>'; test -x /var/lib/dpkg/info/quorate.postrm";
-    machines.run("alpha", control).await.unwrap();
-
-    services.remove(0).kill().await.unwrap();
-    machines
-        .run("alpha", "dpkg --purge --no-triggers quorate; test -e /var/lib/quorate/instance1/identity")
-        .await
-        .unwrap();
-    let counts = async || machines.run("laptop", "psql -Atc 'SELECT count(*) FROM visit'").await;
-    assert_eq!(eventually("the others serve", SETTLE, counts).await, "1\n");
-}
-
 #[test]
 fn the_arguments_for_kubernetes_and_the_examples_of_the_package_are_configurations() {
     let manifest = include_str!("../../../packaging/kubernetes.yaml").replace("$(POD)", "quorate-1");
@@ -237,5 +150,99 @@ fn a_purge_disables_the_template_units_and_keeps_the_data() {
         script.args(["../packaging/debian/postrm", action]).env("DPKG_ROOT", root.path());
         assert!(script.status().unwrap().success(), "{action}");
         assert_eq!(files.each_ref().map(|file| file.exists()), expected, "{action}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn three_hosts_are_installed_and_secured_by_following_the_manual() {
+        let hosts = Hosts::make(&NAMES).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let mut package = Command::new("../scripts/package");
+        package.arg(program("quorate").parent().unwrap()).arg(folder.path()).env("PACKAGE_LEVEL", "0");
+        output(package).await.unwrap();
+        let mut machines = Machines::boot(&hosts, folder.path()).await.expect("overlays can be mounted");
+        machines.run("laptop", "tar -xf ../*.tar.gz; cp quorate-*/bin/* /usr/bin").await.unwrap();
+
+        let mut services = Vec::new();
+        let commands = manual();
+        let count =
+            |(prompt, line): &(String, String)| if prompt == "each#" || line.starts_with("for ") { 3 } else { 1 };
+        assert!(commands[1..].iter().map(count).sum::<usize>() <= 8);
+        for (prompt, line) in commands {
+            if prompt == "each#" {
+                for host in &NAMES[..3] {
+                    machines.run(host, &line).await.unwrap();
+                }
+            } else if line.starts_with("export") {
+                machines.exports += &format!("{line}\n");
+            } else if line.contains("dbStatus") {
+                let is_healthy = format!("{line} | grep '^Database app: healthy' | grep -v 'not open'");
+                eventually("the grid forms", SETTLE, async || machines.run("laptop", &is_healthy).await).await;
+            } else {
+                machines.run("laptop", &line).await.unwrap();
+            }
+            if line.contains("ssh") {
+                machines.run("laptop", &line).await.unwrap();
+                let refused = machines.run("laptop", "ssh root@beta sh <alpha.sh").await.unwrap_err();
+                assert!(refused.to_string().contains("Nothing was changed"), "{refused}");
+                for host in &NAMES[..3] {
+                    machines.run(host, "grep -x 'enable --now quorate' /var/systemctl.log").await.unwrap();
+                    services.push(machines.start_service(host).await);
+                }
+            }
+        }
+
+        machines.exports += "export PGUSER=shop PGPASSWORD='choose one' PGSSLROOTCERT=$PWD/ann/ca.crt\n";
+        machines
+            .run("laptop", "psql -c 'CREATE TABLE visit (id serial PRIMARY KEY); INSERT INTO visit DEFAULT VALUES'")
+            .await
+            .unwrap();
+        for (program, host) in ["verify_full.py", "verify_full.js", "VerifyFull.java"].into_iter().zip(NAMES) {
+            let driver = crate::drivers::command(&[program]);
+            let (driver, directory) = (driver.as_std(), std::fs::canonicalize("drivers").unwrap());
+            let words = [driver.get_program()].into_iter().chain(driver.get_args());
+            let mut command =
+                machines.command("laptop", &format!("cd '{}'; PGHOST={host} \"$0\" \"$@\"", directory.display()));
+            command.args(words).envs(driver.get_envs().filter_map(|(name, value)| Some((name, value?))));
+            assert_eq!(output(command).await.unwrap(), "shop 1\n", "{program}");
+        }
+        for (settings, why) in [
+            ("PGSSLMODE=disable", "require TLS"),
+            ("PGHOST=10.0.0.1", "does not match"),
+            ("PGPASSWORD=x", "authentication failed"),
+        ] {
+            let refused = machines.run("laptop", &format!("{settings} psql -c 'SELECT 1'")).await.unwrap_err();
+            assert!(refused.to_string().contains(why), "{refused}");
+        }
+        let probe = |host| {
+            format!("exec 3<>/dev/tcp/{host}/7520; printf 'GET /ready HTTP/1.0\\r\\n\\r\\n' >&3; grep -x ready <&3")
+        };
+        eventually("it is ready", SETTLE, async || machines.run("beta", &probe("127.0.0.1")).await).await;
+        assert!(machines.run("laptop", &probe("beta")).await.is_err());
+        let modes = machines
+            .run("alpha", "stat -c '%a %U' /etc/quorate /etc/quorate/certificates/tls.key /var/lib/quorate")
+            .await;
+        assert_eq!(modes.unwrap(), "750 root\n600 quorate\n700 quorate\n");
+        machines.run("alpha", "test -e /etc/quorate/bootstrapped/quorate.grid1").await.unwrap();
+        machines
+            .run("alpha", "dpkg -L quorate | grep -c 'quorate-start.1.gz\\|completions/quorate-admin$' | grep -x 2")
+            .await
+            .unwrap();
+
+        let control = "dpkg -s quorate | grep -x 'Maintainer: .* <.*@.*>'; test -x /var/lib/dpkg/info/quorate.postrm";
+        machines.run("alpha", control).await.unwrap();
+
+        services.remove(0).kill().await.unwrap();
+        machines
+            .run("alpha", "dpkg --purge --no-triggers quorate; test -e /var/lib/quorate/instance1/identity")
+            .await
+            .unwrap();
+        let counts = async || machines.run("laptop", "psql -Atc 'SELECT count(*) FROM visit'").await;
+        assert_eq!(eventually("the others serve", SETTLE, counts).await, "1\n");
     }
 }

@@ -59,58 +59,67 @@ async fn pgbench_loads_runs_and_balances() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs pgbench"]
-async fn the_books_balance_after_each_other_instance_was_killed_in_mid_run() {
-    let mut grid = Grid::start().await;
-    pgbench(&mut grid, 1, &["-i", "-q", "-I", "dtpg", "-s", "1"]).await;
-    let port = grid.instance(1).sql_port.to_string();
-    let mut command = Command::new("pgbench");
-    command.args([
-        "-h",
-        "127.0.0.1",
-        "-U",
-        "quorate",
-        "-p",
-        &port,
-        "-n",
-        "-M",
-        "prepared",
-        "-c",
-        "8",
-        "-j",
-        "2",
-        "-T",
-        "25",
-        "--max-tries",
-        "0",
-        DATABASE,
-    ]);
-    let running = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("pgbench is installed");
-    for number in [2, 3] {
-        tokio::time::sleep(Duration::from_secs(4)).await;
-        grid.kill(number);
-        grid.restart(number);
-        grid.settled().await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs pgbench"]
+    async fn the_books_balance_after_each_other_instance_was_killed_in_mid_run() {
+        let mut grid = Grid::start().await;
+        pgbench(&mut grid, 1, &["-i", "-q", "-I", "dtpg", "-s", "1"]).await;
+        let port = grid.instance(1).sql_port.to_string();
+        let mut command = Command::new("pgbench");
+        command.args([
+            "-h",
+            "127.0.0.1",
+            "-U",
+            "quorate",
+            "-p",
+            &port,
+            "-n",
+            "-M",
+            "prepared",
+            "-c",
+            "8",
+            "-j",
+            "2",
+            "-T",
+            "25",
+            "--max-tries",
+            "0",
+            DATABASE,
+        ]);
+        let running = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("pgbench is installed");
+        for number in [2, 3] {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            grid.kill(number);
+            grid.restart(number);
+            grid.settled().await;
+        }
+        let output = tokio::time::timeout(Duration::from_secs(60), running.wait_with_output())
+            .await
+            .expect("pgbench ends")
+            .unwrap();
+        let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{said}");
+        let done = said
+            .split("actually processed: ")
+            .nth(1)
+            .and_then(|rest| rest.split_whitespace().next())
+            .expect("pgbench says how many");
+        let done: i64 = done.trim_end_matches(|mark: char| !mark.is_ascii_digit()).parse().unwrap();
+        let rows = books_balance(&mut grid.session(3)).await;
+        assert!(rows >= done, "{done} transactions were acknowledged, {rows} are there");
+        assert!(
+            rows <= done + 8,
+            "at most one transaction of each client is unknown: {done} acknowledged, {rows} there"
+        );
+        grid.finish().await;
     }
-    let output =
-        tokio::time::timeout(Duration::from_secs(60), running.wait_with_output()).await.expect("pgbench ends").unwrap();
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{said}");
-    let done = said
-        .split("actually processed: ")
-        .nth(1)
-        .and_then(|rest| rest.split_whitespace().next())
-        .expect("pgbench says how many");
-    let done: i64 = done.trim_end_matches(|mark: char| !mark.is_ascii_digit()).parse().unwrap();
-    let rows = books_balance(&mut grid.session(3)).await;
-    assert!(rows >= done, "{done} transactions were acknowledged, {rows} are there");
-    assert!(rows <= done + 8, "at most one transaction of each client is unknown: {done} acknowledged, {rows} there");
-    grid.finish().await;
 }

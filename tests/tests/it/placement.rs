@@ -559,121 +559,126 @@ async fn beside_busy_shops(is_timed: bool, operate: impl AsyncFnOnce(&Grid, &mut
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_busy_database_spreads_by_default_and_no_client_waits_for_a_second() {
-    beside_busy_shops(true, async |grid, admin| {
-        // An open writer makes the first attempt wait for as long as it ever does.
-        let mut writer = grid.session(2);
-        writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
-        admin.batch("ALTER DATABASE demo RESET quorate.placement_moves").await.unwrap();
-        is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
-        writer.batch("COMMIT").await.unwrap();
-        becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
-    })
-    .await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
-    beside_busy_shops(false, async |grid, admin| {
-        becomes(grid, "SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
-        assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
-        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-        becomes(grid, MOVES_OF_SALE, "1").await;
-        admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
-        becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
-        // The advisor's choice forbids no DDL.
-        admin
-            .batch("ALTER TABLE sale DROP CONSTRAINT sale_pkey; ALTER TABLE sale ALTER shop DROP NOT NULL")
-            .await
-            .unwrap();
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_comments() {
-    beside_busy_shops(false, async |grid, admin| {
-        let (mut writer, mut brake) = (grid.session(2), grid.session(3));
-        writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
-        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-        is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
-        assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
-
-        // A serializable block takes no table lock. The move can begin, and its backfill stops at this row.
-        let lock = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM sale WHERE shop = 2 AND id = -1 FOR UPDATE";
-        brake.batch(lock).await.unwrap();
-        writer.batch("COMMIT").await.unwrap();
-        becomes(grid, MOVES_OF_SALE, "1").await;
-        writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30002)").await.unwrap();
-        admin.batch("GRANT SELECT ON sale TO PUBLIC").await.unwrap();
-        brake.batch("ROLLBACK").await.unwrap();
-
-        // No attempt to end the move keeps the table's DDL lock while the writer is open.
-        is_logged(grid, &["could not complete a stalled index build", "lock timeout"]).await;
-        admin.batch("COMMENT ON TABLE sale IS 'sales'").await.unwrap();
-        assert_eq!(admin.value(MOVES_OF_SALE).await.unwrap(), "1");
-        admin.batch("ALTER DATABASE demo SET quorate.placement_moves = off").await.unwrap();
-        writer.batch("COMMIT").await.unwrap();
-        let sale = "SELECT concat_ws(' ', distribution, obj_description(oid), (SELECT count(*) FROM sale WHERE id < 0), \
-            has_table_privilege('public', oid, 'SELECT')) FROM quorate_tables WHERE tablename = 'sale'";
-        becomes(grid, sale, "HASH (shop) sales 20002 t").await;
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn an_automatic_move_waits_for_statements_that_cannot_be_retried() {
-    for kind in ["cursor", "COPY", "procedure"] {
-        beside_busy_shops(false, async |grid, admin| {
-            let routines = "CREATE FUNCTION sell(id int) RETURNS int LANGUAGE plpgsql
-                    AS $$ BEGIN INSERT INTO sale VALUES (1, id); RETURN id; END $$;
-                CREATE FUNCTION on_import() RETURNS trigger LANGUAGE plpgsql
-                    AS $$ BEGIN PERFORM sell(NEW.id); RETURN NEW; END $$;
-                CREATE TABLE import (id int) DISTRIBUTE BY HOME (0);
-                CREATE TRIGGER on_import BEFORE INSERT ON import FOR EACH ROW EXECUTE FUNCTION on_import();
-                CREATE PROCEDURE late() LANGUAGE plpgsql AS $$ BEGIN
-                    COMMIT;
-                    BEGIN INSERT INTO pinned VALUES (-1), (-1); EXCEPTION WHEN unique_violation THEN NULL; END;
-                    PERFORM pg_advisory_xact_lock(7), sell(-30001), sell(-30002);
-                END $$;
-                CREATE FUNCTION pins() RETURNS bigint STABLE LANGUAGE plpgsql
-                    AS $$ BEGIN RETURN (SELECT count(*) FROM pinned); END $$";
-            admin.batch(routines).await.unwrap();
-            // A complete statement holds up nothing, although its block stays open.
-            let (mut client, mut idle) = (grid.session(2), grid.session(3));
-            idle.batch("BEGIN; SELECT pins(), pg_advisory_lock(7)").await.unwrap();
-            // No statement has reached `sale` by the time that the move is due.
-            let postponed = async {
-                admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-                is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
-                assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME, HOME");
-                idle.batch("SELECT pg_advisory_unlock(7)").await.unwrap();
-            };
-            match kind {
-                "cursor" => {
-                    let declare = "BEGIN; DECLARE c CURSOR FOR SELECT sell(-i) FROM generate_series(30001, 30002) i";
-                    client.batch(declare).await.unwrap();
-                    postponed.await;
-                    client.batch("FETCH ALL c; COMMIT").await.unwrap();
-                }
-                "COPY" => {
-                    let copy = client.client().await.unwrap().copy_in("COPY import FROM STDIN").await.unwrap();
-                    let mut copy = std::pin::pin!(copy);
-                    postponed.await;
-                    copy.send(&b"-30001\n-30002\n"[..]).await.unwrap();
-                    copy.finish().await.unwrap();
-                }
-                _ => tokio::join!(client.batch("CALL late()"), postponed).0.unwrap(),
-            }
-            becomes(grid, PLACED, "HOME, HOME, HASH (shop), HASH (id)").await;
-            assert_eq!(admin.number("SELECT count(*) FROM sale WHERE id < -30000").await.unwrap(), 2);
-            idle.batch("COMMIT").await.unwrap();
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn a_busy_database_spreads_by_default_and_no_client_waits_for_a_second() {
+        beside_busy_shops(true, async |grid, admin| {
+            // An open writer makes the first attempt wait for as long as it ever does.
+            let mut writer = grid.session(2);
+            writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
+            admin.batch("ALTER DATABASE demo RESET quorate.placement_moves").await.unwrap();
+            is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+            writer.batch("COMMIT").await.unwrap();
+            becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
         })
         .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
+        beside_busy_shops(false, async |grid, admin| {
+            becomes(grid, "SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
+            assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
+            admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+            becomes(grid, MOVES_OF_SALE, "1").await;
+            admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
+            becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
+            // The advisor's choice forbids no DDL.
+            admin
+                .batch("ALTER TABLE sale DROP CONSTRAINT sale_pkey; ALTER TABLE sale ALTER shop DROP NOT NULL")
+                .await
+                .unwrap();
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_comments() {
+        beside_busy_shops(false, async |grid, admin| {
+            let (mut writer, mut brake) = (grid.session(2), grid.session(3));
+            writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
+            admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+            is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+            assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
+
+            // A serializable block takes no table lock. The move can begin, and its backfill stops at this row.
+            let lock = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM sale WHERE shop = 2 AND id = -1 FOR UPDATE";
+            brake.batch(lock).await.unwrap();
+            writer.batch("COMMIT").await.unwrap();
+            becomes(grid, MOVES_OF_SALE, "1").await;
+            writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30002)").await.unwrap();
+            admin.batch("GRANT SELECT ON sale TO PUBLIC").await.unwrap();
+            brake.batch("ROLLBACK").await.unwrap();
+
+            // No attempt to end the move keeps the table's DDL lock while the writer is open.
+            is_logged(grid, &["could not complete a stalled index build", "lock timeout"]).await;
+            admin.batch("COMMENT ON TABLE sale IS 'sales'").await.unwrap();
+            assert_eq!(admin.value(MOVES_OF_SALE).await.unwrap(), "1");
+            admin.batch("ALTER DATABASE demo SET quorate.placement_moves = off").await.unwrap();
+            writer.batch("COMMIT").await.unwrap();
+            let sale = "SELECT concat_ws(' ', distribution, obj_description(oid), (SELECT count(*) FROM sale WHERE id < 0), \
+                has_table_privilege('public', oid, 'SELECT')) FROM quorate_tables WHERE tablename = 'sale'";
+            becomes(grid, sale, "HASH (shop) sales 20002 t").await;
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn an_automatic_move_waits_for_statements_that_cannot_be_retried() {
+        for kind in ["cursor", "COPY", "procedure"] {
+            beside_busy_shops(false, async |grid, admin| {
+                let routines = "CREATE FUNCTION sell(id int) RETURNS int LANGUAGE plpgsql
+                        AS $$ BEGIN INSERT INTO sale VALUES (1, id); RETURN id; END $$;
+                    CREATE FUNCTION on_import() RETURNS trigger LANGUAGE plpgsql
+                        AS $$ BEGIN PERFORM sell(NEW.id); RETURN NEW; END $$;
+                    CREATE TABLE import (id int) DISTRIBUTE BY HOME (0);
+                    CREATE TRIGGER on_import BEFORE INSERT ON import FOR EACH ROW EXECUTE FUNCTION on_import();
+                    CREATE PROCEDURE late() LANGUAGE plpgsql AS $$ BEGIN
+                        COMMIT;
+                        BEGIN INSERT INTO pinned VALUES (-1), (-1); EXCEPTION WHEN unique_violation THEN NULL; END;
+                        PERFORM pg_advisory_xact_lock(7), sell(-30001), sell(-30002);
+                    END $$;
+                    CREATE FUNCTION pins() RETURNS bigint STABLE LANGUAGE plpgsql
+                        AS $$ BEGIN RETURN (SELECT count(*) FROM pinned); END $$";
+                admin.batch(routines).await.unwrap();
+                // A complete statement holds up nothing, although its block stays open.
+                let (mut client, mut idle) = (grid.session(2), grid.session(3));
+                idle.batch("BEGIN; SELECT pins(), pg_advisory_lock(7)").await.unwrap();
+                // No statement has reached `sale` by the time that the move is due.
+                let postponed = async {
+                    admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
+                    is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+                    assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME, HOME");
+                    idle.batch("SELECT pg_advisory_unlock(7)").await.unwrap();
+                };
+                match kind {
+                    "cursor" => {
+                        let declare =
+                            "BEGIN; DECLARE c CURSOR FOR SELECT sell(-i) FROM generate_series(30001, 30002) i";
+                        client.batch(declare).await.unwrap();
+                        postponed.await;
+                        client.batch("FETCH ALL c; COMMIT").await.unwrap();
+                    }
+                    "COPY" => {
+                        let copy = client.client().await.unwrap().copy_in("COPY import FROM STDIN").await.unwrap();
+                        let mut copy = std::pin::pin!(copy);
+                        postponed.await;
+                        copy.send(&b"-30001\n-30002\n"[..]).await.unwrap();
+                        copy.finish().await.unwrap();
+                    }
+                    _ => tokio::join!(client.batch("CALL late()"), postponed).0.unwrap(),
+                }
+                becomes(grid, PLACED, "HOME, HOME, HASH (shop), HASH (id)").await;
+                assert_eq!(admin.number("SELECT count(*) FROM sale WHERE id < -30000").await.unwrap(), 2);
+                idle.batch("COMMIT").await.unwrap();
+            })
+            .await;
+        }
     }
 }

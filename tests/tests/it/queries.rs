@@ -198,28 +198,32 @@ async fn endless_joins_end_in_time_and_hold_nobody_up() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn operators_over_ten_times_their_work_memory_stay_within_the_memory_limit() {
-    let config = "memory_limit = '128MiB'".to_owned();
-    let mut grid =
-        Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
-    let mut session = grid.session(1);
-    // 200 MB, of which nine tenths have the same `hot`. The work memory is 16 MiB.
-    let view = "CREATE VIEW v AS SELECT i, CASE WHEN i % 10 = 0 THEN i ELSE 1 END hot, lpad(i::text, 1000) t \
-        FROM generate_series(1, 200000) i OFFSET 0";
-    session.batch(view).await.unwrap();
-    for (query, expected) in [
-        ("SELECT ltrim(t)::int FROM v ORDER BY t DESC OFFSET 199999", 1),
-        ("SELECT count(*) FROM v a JOIN v b USING (t)", 200_000),
-        ("SELECT count(*) FROM v a FULL JOIN v b ON a.i = b.hot AND a.t <= b.t", 379_999),
-        ("SELECT count(*) FROM (SELECT t FROM v GROUP BY t HAVING count(*) = 1) g", 200_000),
-        ("SELECT max(n) FROM (SELECT count(DISTINCT t) n FROM v GROUP BY hot) g", 180_000),
-        ("SELECT count(p) FROM (SELECT lag(t) OVER (PARTITION BY hot ORDER BY i) p FROM v) w", 179_999),
-    ] {
-        assert_eq!(session.number(query).await.unwrap(), expected, "{query}");
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn operators_over_ten_times_their_work_memory_stay_within_the_memory_limit() {
+        let config = "memory_limit = '128MiB'".to_owned();
+        let mut grid =
+            Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+        let mut session = grid.session(1);
+        // 200 MB, of which nine tenths have the same `hot`. The work memory is 16 MiB.
+        let view = "CREATE VIEW v AS SELECT i, CASE WHEN i % 10 = 0 THEN i ELSE 1 END hot, lpad(i::text, 1000) t \
+            FROM generate_series(1, 200000) i OFFSET 0";
+        session.batch(view).await.unwrap();
+        for (query, expected) in [
+            ("SELECT ltrim(t)::int FROM v ORDER BY t DESC OFFSET 199999", 1),
+            ("SELECT count(*) FROM v a JOIN v b USING (t)", 200_000),
+            ("SELECT count(*) FROM v a FULL JOIN v b ON a.i = b.hot AND a.t <= b.t", 379_999),
+            ("SELECT count(*) FROM (SELECT t FROM v GROUP BY t HAVING count(*) = 1) g", 200_000),
+            ("SELECT max(n) FROM (SELECT count(DISTINCT t) n FROM v GROUP BY hot) g", 180_000),
+            ("SELECT count(p) FROM (SELECT lag(t) OVER (PARTITION BY hot ORDER BY i) p FROM v) w", 179_999),
+        ] {
+            assert_eq!(session.number(query).await.unwrap(), expected, "{query}");
+        }
+        let peak = grid.instance(1).peak_memory();
+        assert!(peak < 2 * (128 << 20), "the instance took {} MiB", peak >> 20);
+        grid.finish().await;
     }
-    let peak = grid.instance(1).peak_memory();
-    assert!(peak < 2 * (128 << 20), "the instance took {} MiB", peak >> 20);
-    grid.finish().await;
 }

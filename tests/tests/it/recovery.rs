@@ -95,106 +95,6 @@ fn purged_sets(grid: &Grid, number: usize) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_nobody_notices() {
-    let mut grid = Grid::start_with(Options { config: RETENTION.to_owned(), ..Options::default() }).await;
-    let gateways = grid.gateways();
-    Bank::create(&gateways, ACCOUNTS).await.unwrap();
-    // Some MiB in each replica set, so that a new element costs its source something.
-    grid.session(1)
-        .batch(
-            "CREATE TABLE ballast (id bigint PRIMARY KEY, v text) DISTRIBUTE BY HASH (id); \
-             INSERT INTO ballast SELECT i, repeat(md5(i::text), 8) FROM generate_series(1, 100000) AS g(i)",
-        )
-        .await
-        .unwrap();
-    // Whoever leads when files are lost: its log no longer begins with the first entry.
-    eventually("the log of every element is purged", SETTLE, async || {
-        for number in 1..=3 {
-            let purged = purged_sets(&grid, number);
-            anyhow::ensure!(purged.len() == 3, "instance{number} let go of the logs of {purged:?}");
-        }
-        Ok(())
-    })
-    .await;
-    // Then with the usual retention: with the short one stores are flushed every second, perhaps between the loss of files and its discovery,
-    // and a leader whose flush fails hands over to nobody.
-    for number in 1..=3 {
-        grid.instance(number).signal("TERM");
-    }
-    for number in 1..=3 {
-        assert!(grid.instance(number).ended(Duration::from_secs(30)).await.success());
-        let file = grid.instance(number).data().with_file_name("quorate.toml");
-        let text = std::fs::read_to_string(&file).unwrap();
-        let usual: Vec<&str> = text.lines().filter(|line| *line != RETENTION).collect();
-        assert_eq!(usual.len() + 1, text.lines().count(), "{text}");
-        std::fs::write(&file, usual.join("\n")).unwrap();
-    }
-    for number in 1..=3 {
-        grid.restart(number);
-    }
-    grid.settled().await;
-    grid.expect_error("the files of a running element are gone");
-    grid.expect_error("files lost or damaged");
-    let bank = Bank::start(&gateways, ACCOUNTS, 6, 2, 31);
-    bank.progress(100).await;
-    // The pace of transfers during each rebuild, by that before it. Machines have moments of their own: what the loss
-    // of a follower costs, or that of a leader, shows both times.
-    let mut paces = [(false, 0.0_f64), (true, 0.0)];
-    // A follower's files, then a leader's. Each is repeated once if its pace was too low.
-    for leads in [false, true, false, true] {
-        if paces[usize::from(leads)].1 > PACE_MIN {
-            continue;
-        }
-        let (begin, before) = (Instant::now(), bank.committed());
-        bank.progress(1000).await;
-        let usual = (bank.committed() - before) as f64 / begin.elapsed().as_secs_f64();
-        let status = grid.status().await.unwrap();
-        let lost = status.elements.iter().find(|element| element.leader == leads).unwrap().clone();
-        let place = grid.instance(number_of(&lost.instance)).data().join("elements").join(lost.number.to_string());
-        let mut holder = grid.session(number_of(&lost.instance) % 3 + 1);
-        holder.batch("SET application_name = 'holder'; BEGIN; UPDATE ballast SET v = '' WHERE id = 1").await.unwrap();
-        let copies = copies_sent(&grid);
-        between_flushes(&place).await;
-        let (begin, before) = (Instant::now(), bank.committed());
-        delete(&place).await;
-        let new = eventually("another element has taken its place", Duration::from_secs(60), async || {
-            let status = grid.status().await?;
-            let of_set = status.elements.iter().filter(|element| element.replica_set == lost.replica_set);
-            let mut here = of_set.filter(|element| element.instance == lost.instance);
-            let new = here.find(|element| element.number > lost.number && element.status == "opened");
-            new.cloned().with_context(|| {
-                let seen = status.elements.iter().map(|e| (&e.instance, e.number, &e.status, &e.message));
-                format!("{:?}", seen.collect::<Vec<_>>())
-            })
-        })
-        .await;
-        let pace = (bank.committed() - before) as f64 / begin.elapsed().as_secs_f64() / usual;
-        let best = &mut paces[usize::from(leads)].1;
-        *best = best.max(pace);
-        assert_eq!(new.message, "caught up from a copy and the log", "{new:?}");
-        assert!(copies_sent(&grid) > copies, "a copy was sent");
-        // Nobody's open transaction delays a copy; it is found and ended all the same.
-        let list = grid.admin().run(&["xactList", DATABASE]).await.done().unwrap();
-        let open = list.lines().find(|line| line.contains("holder")).unwrap_or_else(|| panic!("{list}"));
-        assert!(open.contains("idle in transaction"), "{open}");
-        grid.admin().run(&["xactRollback", DATABASE, open.split(' ').next().unwrap()]).await.done().unwrap();
-        grid.settled().await;
-        assert!(!place.exists(), "the lost element's directory is not made again");
-        bank.progress(100).await;
-    }
-    assert!(
-        paces.iter().all(|(_, best)| *best > PACE_MIN),
-        "transfers during rebuilds came at these parts of the usual pace at best, by whether a leader was lost: {paces:?}"
-    );
-    let refusals = states(&bank);
-    assert!(refusals.iter().all(|state| state == "40001"), "a session saw more than a retry: {refusals:?}");
-    let counts = bank.finish().await.unwrap();
-    assert_eq!(counts.unknown.load(Ordering::Relaxed), 0, "every outcome was known");
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn files_that_vanish_under_a_flush_cost_their_element_and_not_the_instance() {
     // Nobody can take over, so the element goes on until it needs a new file: to flush by the clock, or because its buffers are full.
     for (config, rows) in [(RETENTION, 10), ("", 2000)] {
@@ -603,4 +503,111 @@ async fn an_instance_that_is_starting_founds_no_second_grid() {
     assert!(ended.err.starts_with("Error 3"), "{ended:?}");
     grid.instance(2).signal("CONT");
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_nobody_notices() {
+        let mut grid = Grid::start_with(Options { config: RETENTION.to_owned(), ..Options::default() }).await;
+        let gateways = grid.gateways();
+        Bank::create(&gateways, ACCOUNTS).await.unwrap();
+        // Some MiB in each replica set, so that a new element costs its source something.
+        grid.session(1)
+            .batch(
+                "CREATE TABLE ballast (id bigint PRIMARY KEY, v text) DISTRIBUTE BY HASH (id); \
+                 INSERT INTO ballast SELECT i, repeat(md5(i::text), 8) FROM generate_series(1, 100000) AS g(i)",
+            )
+            .await
+            .unwrap();
+        // Whoever leads when files are lost: its log no longer begins with the first entry.
+        eventually("the log of every element is purged", SETTLE, async || {
+            for number in 1..=3 {
+                let purged = purged_sets(&grid, number);
+                anyhow::ensure!(purged.len() == 3, "instance{number} let go of the logs of {purged:?}");
+            }
+            Ok(())
+        })
+        .await;
+        // Then with the usual retention: with the short one stores are flushed every second, perhaps between the loss
+        // of files and its discovery, and a leader whose flush fails hands over to nobody.
+        for number in 1..=3 {
+            grid.instance(number).signal("TERM");
+        }
+        for number in 1..=3 {
+            assert!(grid.instance(number).ended(Duration::from_secs(30)).await.success());
+            let file = grid.instance(number).data().with_file_name("quorate.toml");
+            let text = std::fs::read_to_string(&file).unwrap();
+            let usual: Vec<&str> = text.lines().filter(|line| *line != RETENTION).collect();
+            assert_eq!(usual.len() + 1, text.lines().count(), "{text}");
+            std::fs::write(&file, usual.join("\n")).unwrap();
+        }
+        for number in 1..=3 {
+            grid.restart(number);
+        }
+        grid.settled().await;
+        grid.expect_error("the files of a running element are gone");
+        grid.expect_error("files lost or damaged");
+        let bank = Bank::start(&gateways, ACCOUNTS, 6, 2, 31);
+        bank.progress(100).await;
+        // The pace of transfers during each rebuild, by that before it. Machines have moments of their own: what the
+        // loss of a follower costs, or that of a leader, shows both times.
+        let mut paces = [(false, 0.0_f64), (true, 0.0)];
+        // A follower's files, then a leader's. Each is repeated once if its pace was too low.
+        for leads in [false, true, false, true] {
+            if paces[usize::from(leads)].1 > PACE_MIN {
+                continue;
+            }
+            let (begin, before) = (Instant::now(), bank.committed());
+            bank.progress(1000).await;
+            let usual = (bank.committed() - before) as f64 / begin.elapsed().as_secs_f64();
+            let status = grid.status().await.unwrap();
+            let lost = status.elements.iter().find(|element| element.leader == leads).unwrap().clone();
+            let place = grid.instance(number_of(&lost.instance)).data().join("elements").join(lost.number.to_string());
+            let mut holder = grid.session(number_of(&lost.instance) % 3 + 1);
+            holder
+                .batch("SET application_name = 'holder'; BEGIN; UPDATE ballast SET v = '' WHERE id = 1")
+                .await
+                .unwrap();
+            let copies = copies_sent(&grid);
+            between_flushes(&place).await;
+            let (begin, before) = (Instant::now(), bank.committed());
+            delete(&place).await;
+            let new = eventually("another element has taken its place", Duration::from_secs(60), async || {
+                let status = grid.status().await?;
+                let of_set = status.elements.iter().filter(|element| element.replica_set == lost.replica_set);
+                let mut here = of_set.filter(|element| element.instance == lost.instance);
+                let new = here.find(|element| element.number > lost.number && element.status == "opened");
+                new.cloned().with_context(|| {
+                    let seen = status.elements.iter().map(|e| (&e.instance, e.number, &e.status, &e.message));
+                    format!("{:?}", seen.collect::<Vec<_>>())
+                })
+            })
+            .await;
+            let pace = (bank.committed() - before) as f64 / begin.elapsed().as_secs_f64() / usual;
+            let best = &mut paces[usize::from(leads)].1;
+            *best = best.max(pace);
+            assert_eq!(new.message, "caught up from a copy and the log", "{new:?}");
+            assert!(copies_sent(&grid) > copies, "a copy was sent");
+            // Nobody's open transaction delays a copy; it is found and ended all the same.
+            let list = grid.admin().run(&["xactList", DATABASE]).await.done().unwrap();
+            let open = list.lines().find(|line| line.contains("holder")).unwrap_or_else(|| panic!("{list}"));
+            assert!(open.contains("idle in transaction"), "{open}");
+            grid.admin().run(&["xactRollback", DATABASE, open.split(' ').next().unwrap()]).await.done().unwrap();
+            grid.settled().await;
+            assert!(!place.exists(), "the lost element's directory is not made again");
+            bank.progress(100).await;
+        }
+        assert!(
+            paces.iter().all(|(_, best)| *best > PACE_MIN),
+            "transfers during rebuilds came at these parts of the usual pace at best, by whether a leader was lost: {paces:?}"
+        );
+        let refusals = states(&bank);
+        assert!(refusals.iter().all(|state| state == "40001"), "a session saw more than a retry: {refusals:?}");
+        let counts = bank.finish().await.unwrap();
+        assert_eq!(counts.unknown.load(Ordering::Relaxed), 0, "every outcome was known");
+        grid.finish().await;
+    }
 }

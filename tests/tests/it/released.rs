@@ -213,63 +213,6 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
-async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
-    let (released, backups) = (Released::unpack(SECOND), tempfile::tempdir().unwrap());
-    let (old, backups) = (released.server(), backups.path());
-    let config = "transaction_memory = \"1MiB\"\nleaders_follow_load = false".to_owned();
-    let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
-    grid.session(1).batch(ALL_KINDS).await.unwrap();
-    let (before, gateways) = (contents(&grid).await, grid.gateways());
-    Bank::create(&gateways, ACCOUNTS).await.unwrap();
-    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 16);
-
-    change_program(&mut grid, 1, None).await;
-    write_all_kinds(&grid, 1, "kinds").await;
-    use_level_2(&grid, 1, "mixed", backups).await;
-    grid.session(1).batch("CREATE TABLE plain (n numeric, a int[], v text)").await.unwrap();
-    for (statement, code) in NEEDS_LEVEL_3 {
-        assert_eq!(grid.session(1).refused(statement).await, code, "{statement}");
-    }
-    // The gateway evaluates these itself, since the other replicas could not.
-    let new_filter = "SELECT count(*) FROM kinds WHERE to_jsonb(w) = '7' AND id < 1e50 AND ARRAY[w] && '{7}'";
-    assert_eq!(grid.session(1).number(new_filter).await.unwrap(), 4000);
-    grid.verify().await;
-    for number in [2, 3] {
-        change_program(&mut grid, number, None).await;
-    }
-    await_finalizable(&grid, 2).await;
-    use_level_2(&grid, 2, "upgraded", backups).await;
-    bank.progress(50).await;
-    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
-
-    // The released version reads what this one wrote, as a gateway, a leader and the active manager.
-    change_program(&mut grid, 3, Some(&old)).await;
-    assert_not_finalizable(&grid, 2).await;
-    grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
-    assert_eq!(grid.session(3).number("SELECT n FROM upgraded WHERE n = 7").await.unwrap(), 7);
-    use_level_2(&grid, 3, "back", backups).await;
-    grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
-    grid.verify().await;
-
-    change_program(&mut grid, 3, None).await;
-    finalize(&mut grid).await;
-    bank.progress(50).await;
-    assert_third_refuses(&mut grid, &old).await;
-    grid.instance(3).set_program(None);
-    grid.restart(3);
-    grid.settled().await;
-    grid.leaders_spread().await;
-    use_level_2(&grid, 3, "finalized", backups).await;
-    for (statement, _) in NEEDS_LEVEL_3 {
-        grid.session(1).batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
-    }
-    assert_eq!(contents(&grid).await, before);
-    bank.finish().await.unwrap();
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
 async fn a_grid_is_upgraded_under_load_and_back() {
     let released = Released::unpack(FIRST);
     let old = released.server();
@@ -408,4 +351,65 @@ async fn a_grid_at_level_3_refuses_a_restored_table_that_has_a_home() {
         assert!(refusal.to_string().contains("unknown format"), "{sql}: {refusal}");
     }
     old.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs the released binaries"]
+    async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
+        let (released, backups) = (Released::unpack(SECOND), tempfile::tempdir().unwrap());
+        let (old, backups) = (released.server(), backups.path());
+        let config = "transaction_memory = \"1MiB\"\nleaders_follow_load = false".to_owned();
+        let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
+        grid.session(1).batch(ALL_KINDS).await.unwrap();
+        let (before, gateways) = (contents(&grid).await, grid.gateways());
+        Bank::create(&gateways, ACCOUNTS).await.unwrap();
+        let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 16);
+
+        change_program(&mut grid, 1, None).await;
+        write_all_kinds(&grid, 1, "kinds").await;
+        use_level_2(&grid, 1, "mixed", backups).await;
+        grid.session(1).batch("CREATE TABLE plain (n numeric, a int[], v text)").await.unwrap();
+        for (statement, code) in NEEDS_LEVEL_3 {
+            assert_eq!(grid.session(1).refused(statement).await, code, "{statement}");
+        }
+        // The gateway evaluates these itself, since the other replicas could not.
+        let new_filter = "SELECT count(*) FROM kinds WHERE to_jsonb(w) = '7' AND id < 1e50 AND ARRAY[w] && '{7}'";
+        assert_eq!(grid.session(1).number(new_filter).await.unwrap(), 4000);
+        grid.verify().await;
+        for number in [2, 3] {
+            change_program(&mut grid, number, None).await;
+        }
+        await_finalizable(&grid, 2).await;
+        use_level_2(&grid, 2, "upgraded", backups).await;
+        bank.progress(50).await;
+        assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+
+        // The released version reads what this one wrote, as a gateway, a leader and the active manager.
+        change_program(&mut grid, 3, Some(&old)).await;
+        assert_not_finalizable(&grid, 2).await;
+        grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
+        assert_eq!(grid.session(3).number("SELECT n FROM upgraded WHERE n = 7").await.unwrap(), 7);
+        use_level_2(&grid, 3, "back", backups).await;
+        grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
+        grid.verify().await;
+
+        change_program(&mut grid, 3, None).await;
+        finalize(&mut grid).await;
+        bank.progress(50).await;
+        assert_third_refuses(&mut grid, &old).await;
+        grid.instance(3).set_program(None);
+        grid.restart(3);
+        grid.settled().await;
+        grid.leaders_spread().await;
+        use_level_2(&grid, 3, "finalized", backups).await;
+        for (statement, _) in NEEDS_LEVEL_3 {
+            grid.session(1).batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+        }
+        assert_eq!(contents(&grid).await, before);
+        bank.finish().await.unwrap();
+        grid.finish().await;
+    }
 }

@@ -277,44 +277,52 @@ async fn only_a_role_with_the_attribute_gets_a_replication_connection() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_gigabyte_streams_in_little_memory_and_its_record_is_then_removed() {
-    let (mut grid, mut session) =
-        with_table(Options { instances: 2, k: 1, managers: Some(1), replica_sets: 1, ..Options::default() }).await;
-    session.batch(SLOT).await.unwrap();
-    session.batch(&format!("BEGIN; {}; COMMIT", vec![insert_mib(64); 16].join("; "))).await.unwrap();
-    let size = async |grid: &Grid| {
-        let shown = grid.admin().run(&["--json", "dbStatus", "demo", "--details"]).await.done()?;
-        let (_, rest) = shown.split_once("\"bytes\":").ok_or_else(|| anyhow::anyhow!("{shown}"))?;
-        anyhow::Ok(
-            rest.trim_start().split(|digit: char| !digit.is_ascii_digit()).next().unwrap_or_default().parse::<u64>()?,
-        )
-    };
-    let gateway = 3 - grid.leader(1).await;
-    grid.kill(gateway);
-    grid.restart(gateway);
-    grid.settled().await;
-    let (memory_before, size_before) = (grid.instance(gateway).peak_memory(), size(&grid).await.unwrap());
-    let mut consumer = Replicator::connect(grid.gateways().ports[gateway - 1], "demo").await.unwrap();
-    consumer.run("SET wal_sender_timeout = 0").await.unwrap();
-    consumer.start("s", Lsn(0), "").await.unwrap();
-    let mut changes = 0;
-    let end = loop {
-        match consumer.next_line().await.unwrap() {
-            (end, line) if line.starts_with("COMMIT") => break end,
-            (_, line) => changes += u32::from(line.starts_with("table")),
-        }
-    };
-    let growth = grid.instance(gateway).peak_memory() - memory_before;
-    println!("the gateway has grown by {} MiB", growth >> 20);
-    assert!(changes == 1 << 20 && growth < 128 << 20, "{changes} changes in {growth} bytes");
-    consumer.acknowledge(end).await.unwrap();
-    eventually("the record's space is free", 6 * SETTLE, async || {
-        let now = size(&grid).await?;
-        ensure!(now < size_before / 4 * 3, "{now} of {size_before} bytes");
-        Ok(())
-    })
-    .await;
-    grid.finish().await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn a_gigabyte_streams_in_little_memory_and_its_record_is_then_removed() {
+        let (mut grid, mut session) =
+            with_table(Options { instances: 2, k: 1, managers: Some(1), replica_sets: 1, ..Options::default() }).await;
+        session.batch(SLOT).await.unwrap();
+        session.batch(&format!("BEGIN; {}; COMMIT", vec![insert_mib(64); 16].join("; "))).await.unwrap();
+        let size = async |grid: &Grid| {
+            let shown = grid.admin().run(&["--json", "dbStatus", "demo", "--details"]).await.done()?;
+            let (_, rest) = shown.split_once("\"bytes\":").ok_or_else(|| anyhow::anyhow!("{shown}"))?;
+            anyhow::Ok(
+                rest.trim_start()
+                    .split(|digit: char| !digit.is_ascii_digit())
+                    .next()
+                    .unwrap_or_default()
+                    .parse::<u64>()?,
+            )
+        };
+        let gateway = 3 - grid.leader(1).await;
+        grid.kill(gateway);
+        grid.restart(gateway);
+        grid.settled().await;
+        let (memory_before, size_before) = (grid.instance(gateway).peak_memory(), size(&grid).await.unwrap());
+        let mut consumer = Replicator::connect(grid.gateways().ports[gateway - 1], "demo").await.unwrap();
+        consumer.run("SET wal_sender_timeout = 0").await.unwrap();
+        consumer.start("s", Lsn(0), "").await.unwrap();
+        let mut changes = 0;
+        let end = loop {
+            match consumer.next_line().await.unwrap() {
+                (end, line) if line.starts_with("COMMIT") => break end,
+                (_, line) => changes += u32::from(line.starts_with("table")),
+            }
+        };
+        let growth = grid.instance(gateway).peak_memory() - memory_before;
+        println!("the gateway has grown by {} MiB", growth >> 20);
+        assert!(changes == 1 << 20 && growth < 128 << 20, "{changes} changes in {growth} bytes");
+        consumer.acknowledge(end).await.unwrap();
+        eventually("the record's space is free", 6 * SETTLE, async || {
+            let now = size(&grid).await?;
+            ensure!(now < size_before / 4 * 3, "{now} of {size_before} bytes");
+            Ok(())
+        })
+        .await;
+        grid.finish().await;
+    }
 }

@@ -22,21 +22,25 @@ fn last_cell<'a>(output: &'a str, name: &str) -> &'a str {
     row.rsplit('|').nth(1).unwrap().trim()
 }
 
-#[tokio::test]
-#[ignore = "slow: make test-long runs it"]
-async fn tpcc_spreads_by_warehouse_and_no_transaction_is_retried() {
-    let output = bench("scale-out", "--workloads tpcc --instances 3 --seconds 1").await;
-    for column in ["c_w_id", "o_w_id", "no_w_id", "ol_w_id", "s_w_id", "d_w_id", "w_id"] {
-        assert!(output.contains(&format!("1 HASH ({column})")), "{output}");
-    }
-    assert!(output.contains("1 DUPLICATE"), "{output}");
-    assert_eq!(last_cell(&output, "tpcc"), "0", "{output}");
-}
+mod long {
+    use super::*;
 
-#[tokio::test]
-#[ignore = "slow: make test-long runs it"]
-async fn an_index_read_of_a_small_table_takes_at_most_8_messages_on_12_instances() {
-    let output = bench("scaling", "--instances 12 --placement auto --seconds 2").await;
-    let (_, messages) = last_cell(&output, "Read by an ordinary index").split_once(", ").unwrap();
-    assert!((2.0..=8.0).contains(&messages.parse::<f64>().unwrap()), "{output}");
+    #[tokio::test]
+    #[ignore = "slow: make test-long runs it"]
+    async fn tpcc_spreads_by_warehouse_and_no_transaction_is_retried() {
+        let output = bench("scale-out", "--workloads tpcc --instances 3 --seconds 1").await;
+        for column in ["c_w_id", "o_w_id", "no_w_id", "ol_w_id", "s_w_id", "d_w_id", "w_id"] {
+            assert!(output.contains(&format!("1 HASH ({column})")), "{output}");
+        }
+        assert!(output.contains("1 DUPLICATE"), "{output}");
+        assert_eq!(last_cell(&output, "tpcc"), "0", "{output}");
+    }
+
+    #[tokio::test]
+    #[ignore = "slow: make test-long runs it"]
+    async fn an_index_read_of_a_small_table_takes_at_most_8_messages_on_12_instances() {
+        let output = bench("scaling", "--instances 12 --placement auto --seconds 2").await;
+        let (_, messages) = last_cell(&output, "Read by an ordinary index").split_once(", ").unwrap();
+        assert!((2.0..=8.0).contains(&messages.parse::<f64>().unwrap()), "{output}");
+    }
 }

@@ -87,47 +87,6 @@ async fn change(session: &mut Session, round: i64, ddl: &str) -> Result<i64, Fai
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn no_row_is_lost_while_its_table_is_emptied_and_replaced() {
-    let grid = Grid::start().await;
-    let mut session = grid.session(1);
-    session.batch(&create(0)).await.unwrap();
-    let (written, stop) = (Arc::<AtomicI64>::default(), Arc::<AtomicBool>::default());
-    let losses = Arc::<AtomicI64>::default();
-    let mut writers = JoinSet::new();
-    for client in 0..4 {
-        let session = grid.session(2 + client % 2);
-        writers.spawn(writer(session, (client as i64) << 32, written.clone(), losses.clone(), stop.clone()));
-    }
-    let mut found = 0;
-    for round in 0..ROUNDS {
-        let target = written.load(Ordering::Relaxed) + 60;
-        eventually("rows are written", SETTLE, async || {
-            anyhow::ensure!(written.load(Ordering::Relaxed) >= target, "{}", written.load(Ordering::Relaxed));
-            Ok(())
-        })
-        .await;
-        for ddl in ["TRUNCATE t".to_owned(), format!("DROP TABLE t; {}", create(round + 1))] {
-            // Writers are in the way of the count again and again, what a transaction with reads must expect; they slow down until it wins.
-            let start = std::time::Instant::now();
-            found += loop {
-                match change(&mut session, round, &ddl).await {
-                    Ok(rows) => break rows,
-                    Err(failure) => assert!(failure.is_retryable() && start.elapsed() < SETTLE, "{failure}"),
-                }
-                losses.fetch_add(1, Ordering::Relaxed);
-            };
-            losses.store(0, Ordering::Relaxed);
-        }
-    }
-    stop.store(true, Ordering::Relaxed);
-    let acknowledged: i64 = writers.join_all().await.into_iter().sum();
-    found += retried(SETTLE, async || count(&mut grid.session(3), ROUNDS).await).await.unwrap();
-    assert_eq!(found, acknowledged, "rows found in all tables together, and rows acknowledged");
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn statements_that_come_to_no_row_see_what_another_gateway_made_of_their_table() {
     let grid = Grid::start().await;
     let (mut changes, mut asks) = (grid.session(1), grid.session(2));
@@ -176,4 +135,50 @@ async fn a_row_with_a_column_that_the_plan_lacks_is_a_lost_race_and_no_damage() 
         late.batch("ROLLBACK").await.unwrap();
     }
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn no_row_is_lost_while_its_table_is_emptied_and_replaced() {
+        let grid = Grid::start().await;
+        let mut session = grid.session(1);
+        session.batch(&create(0)).await.unwrap();
+        let (written, stop) = (Arc::<AtomicI64>::default(), Arc::<AtomicBool>::default());
+        let losses = Arc::<AtomicI64>::default();
+        let mut writers = JoinSet::new();
+        for client in 0..4 {
+            let session = grid.session(2 + client % 2);
+            writers.spawn(writer(session, (client as i64) << 32, written.clone(), losses.clone(), stop.clone()));
+        }
+        let mut found = 0;
+        for round in 0..ROUNDS {
+            let target = written.load(Ordering::Relaxed) + 60;
+            eventually("rows are written", SETTLE, async || {
+                anyhow::ensure!(written.load(Ordering::Relaxed) >= target, "{}", written.load(Ordering::Relaxed));
+                Ok(())
+            })
+            .await;
+            for ddl in ["TRUNCATE t".to_owned(), format!("DROP TABLE t; {}", create(round + 1))] {
+                // Writers are in the way of the count again and again, what a transaction with reads must expect; they
+                // slow down until it wins.
+                let start = std::time::Instant::now();
+                found += loop {
+                    match change(&mut session, round, &ddl).await {
+                        Ok(rows) => break rows,
+                        Err(failure) => assert!(failure.is_retryable() && start.elapsed() < SETTLE, "{failure}"),
+                    }
+                    losses.fetch_add(1, Ordering::Relaxed);
+                };
+                losses.store(0, Ordering::Relaxed);
+            }
+        }
+        stop.store(true, Ordering::Relaxed);
+        let acknowledged: i64 = writers.join_all().await.into_iter().sum();
+        found += retried(SETTLE, async || count(&mut grid.session(3), ROUNDS).await).await.unwrap();
+        assert_eq!(found, acknowledged, "rows found in all tables together, and rows acknowledged");
+        grid.finish().await;
+    }
 }

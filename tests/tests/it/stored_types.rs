@@ -94,23 +94,27 @@ async fn they_survive_a_kill_a_redistribution_a_restore_and_an_export() {
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn heartbeats_overtake_a_large_row_on_a_slow_link() {
-    let grid = Grid::start_with(Options { replica_sets: 1, proxied: true, ..Options::default() }).await;
-    let leader = grid.leader(1).await;
-    let mut session = grid.session(leader);
-    session.batch("CREATE TABLE large (body text)").await.unwrap();
-    let term = async || {
-        let status = grid.admin().must("--json dbStatus demo -details").await;
-        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-        let elements = status["details"][0]["elements"].as_array().unwrap();
-        elements.iter().map(|element| element["term"].as_u64().unwrap()).max()
-    };
-    let before = term().await;
-    // The row takes longer than an election timeout.
-    grid.link_all(leader, Link::Limited { bytes_per_second: 8 << 20 });
-    session.batch("INSERT INTO large SELECT repeat('x', 16000000)").await.unwrap();
-    assert_eq!(term().await, before);
-    grid.finish().await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn heartbeats_overtake_a_large_row_on_a_slow_link() {
+        let grid = Grid::start_with(Options { replica_sets: 1, proxied: true, ..Options::default() }).await;
+        let leader = grid.leader(1).await;
+        let mut session = grid.session(leader);
+        session.batch("CREATE TABLE large (body text)").await.unwrap();
+        let term = async || {
+            let status = grid.admin().must("--json dbStatus demo -details").await;
+            let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+            let elements = status["details"][0]["elements"].as_array().unwrap();
+            elements.iter().map(|element| element["term"].as_u64().unwrap()).max()
+        };
+        let before = term().await;
+        // The row takes longer than an election timeout.
+        grid.link_all(leader, Link::Limited { bytes_per_second: 8 << 20 });
+        session.batch("INSERT INTO large SELECT repeat('x', 16000000)").await.unwrap();
+        assert_eq!(term().await, before);
+        grid.finish().await;
+    }
 }

@@ -24,23 +24,28 @@ async fn sysbench(port: u16, script: &str, command: &str) {
     assert!(output.status.success() && !said.contains("FATAL"), "{script} {command}: {said}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs sysbench"]
-async fn the_oltp_scripts_of_sysbench_run() {
-    let grid = Grid::start().await;
-    let ports = grid.gateways().ports;
-    sysbench(ports[0], "read_write", "prepare").await;
-    for (script, port) in ["point_select", "read_only", "read_write", "write_only", "update_index", "update_non_index"]
-        .iter()
-        .zip(ports.iter().cycle())
-    {
-        sysbench(*port, script, "run").await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs sysbench"]
+    async fn the_oltp_scripts_of_sysbench_run() {
+        let grid = Grid::start().await;
+        let ports = grid.gateways().ports;
+        sysbench(ports[0], "read_write", "prepare").await;
+        for (script, port) in
+            ["point_select", "read_only", "read_write", "write_only", "update_index", "update_non_index"]
+                .iter()
+                .zip(ports.iter().cycle())
+        {
+            sysbench(*port, script, "run").await;
+        }
+        // Serial keys may have gaps, which the scripts that delete and insert fill.
+        let rows = async || grid.session(1).number("SELECT count(*) FROM sbtest1").await.unwrap();
+        let before = rows().await;
+        sysbench(ports[0], "insert", "run").await;
+        assert!(before >= 10_000 && rows().await == before + 60, "{before} rows before");
+        sysbench(ports[0], "delete", "run").await;
+        grid.finish().await;
     }
-    // Serial keys may have gaps, which the scripts that delete and insert fill.
-    let rows = async || grid.session(1).number("SELECT count(*) FROM sbtest1").await.unwrap();
-    let before = rows().await;
-    sysbench(ports[0], "insert", "run").await;
-    assert!(before >= 10_000 && rows().await == before + 60, "{before} rows before");
-    sysbench(ports[0], "delete", "run").await;
-    grid.finish().await;
 }

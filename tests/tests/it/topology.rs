@@ -61,53 +61,6 @@ pub(super) async fn leaves(grid: &mut Grid, number: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grid_grows_shrinks_and_loses_a_host_under_load() {
-    let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
-    let mut gateways = grid.gateways();
-    gateways.ports.truncate(2);
-    Bank::create(&gateways, 500).await.unwrap();
-    let bank = Bank::start_persistent(&gateways, 500, 16, 1, 17);
-    for _ in 4..=6 {
-        grid.add(&[1]).await;
-    }
-    grid.all_joined().await;
-    assert_eq!(loads(&grid).await, [1; 6]);
-    grid.verify().await;
-
-    for number in 4..=6 {
-        grid.admin().must(&format!("instanceDelete localhost.instance{number}")).await;
-    }
-    let too_many = grid.admin().run(&["instanceDelete", "localhost.instance3", "-apply"]).await;
-    assert!(too_many.err.starts_with("Error 43"), "{too_many:?}");
-    assert_eq!(grid.admin().must("modelApply -dryRun").await.matches("move replica set").count(), 3);
-    assert_eq!(loads(&grid).await, [1; 6]);
-    grid.admin().must("modelApply").await;
-    assert_eq!(loads(&grid).await, [2; 3]);
-    for number in 4..=6 {
-        leaves(&mut grid, number).await;
-        assert_eq!(std::fs::read_dir(grid.instance(number).data().join("elements")).unwrap().count(), 0);
-    }
-
-    grid.admin_at(1).must("mgmtActiveSwitch").await;
-    grid.kill(3);
-    let replace = "instanceReplace localhost.instance3 -instance instance7 -apply";
-    grid.admin().must(replace).await;
-    grid.add(&[1]).await;
-    assert_eq!(loads(&grid).await, [2; 3]);
-    assert!(grid.admin().display().await.unwrap().instances.iter().all(|instance| instance.management));
-    assert!(grid.admin().must(replace).await.contains("is already deleted"));
-    // It was not lost after all.
-    grid.restart(3);
-    leaves(&mut grid, 3).await;
-    grid.restart(3);
-    assert_eq!(grid.instance(3).ended(SETTLE).await.code(), Some(1));
-    bank.progress(100).await;
-    let states = bank.finish().await.unwrap().states.lock().unwrap().clone();
-    assert!(states.iter().all(|state| state == "40001"), "{states:?}");
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_instance_that_lost_its_directory_is_cured_by_the_command_that_it_names() {
     let mut grid = Grid::start().await;
     grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)").await.unwrap();
@@ -262,4 +215,55 @@ async fn of_two_operators_at_once_only_one_gets_the_instance_that_can_be_spared(
     leaves(&mut grid, gone).await;
     assert_eq!(loads(&grid).await, [1; 3]);
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_grid_grows_shrinks_and_loses_a_host_under_load() {
+        let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
+        let mut gateways = grid.gateways();
+        gateways.ports.truncate(2);
+        Bank::create(&gateways, 500).await.unwrap();
+        let bank = Bank::start_persistent(&gateways, 500, 16, 1, 17);
+        for _ in 4..=6 {
+            grid.add(&[1]).await;
+        }
+        grid.all_joined().await;
+        assert_eq!(loads(&grid).await, [1; 6]);
+        grid.verify().await;
+
+        for number in 4..=6 {
+            grid.admin().must(&format!("instanceDelete localhost.instance{number}")).await;
+        }
+        let too_many = grid.admin().run(&["instanceDelete", "localhost.instance3", "-apply"]).await;
+        assert!(too_many.err.starts_with("Error 43"), "{too_many:?}");
+        assert_eq!(grid.admin().must("modelApply -dryRun").await.matches("move replica set").count(), 3);
+        assert_eq!(loads(&grid).await, [1; 6]);
+        grid.admin().must("modelApply").await;
+        assert_eq!(loads(&grid).await, [2; 3]);
+        for number in 4..=6 {
+            leaves(&mut grid, number).await;
+            assert_eq!(std::fs::read_dir(grid.instance(number).data().join("elements")).unwrap().count(), 0);
+        }
+
+        grid.admin_at(1).must("mgmtActiveSwitch").await;
+        grid.kill(3);
+        let replace = "instanceReplace localhost.instance3 -instance instance7 -apply";
+        grid.admin().must(replace).await;
+        grid.add(&[1]).await;
+        assert_eq!(loads(&grid).await, [2; 3]);
+        assert!(grid.admin().display().await.unwrap().instances.iter().all(|instance| instance.management));
+        assert!(grid.admin().must(replace).await.contains("is already deleted"));
+        // It was not lost after all.
+        grid.restart(3);
+        leaves(&mut grid, 3).await;
+        grid.restart(3);
+        assert_eq!(grid.instance(3).ended(SETTLE).await.code(), Some(1));
+        bank.progress(100).await;
+        let states = bank.finish().await.unwrap().states.lock().unwrap().clone();
+        assert!(states.iter().all(|state| state == "40001"), "{states:?}");
+        grid.finish().await;
+    }
 }

@@ -41,6 +41,13 @@ fn hunt(line: &str, wanted: &[&str]) -> String {
 }
 
 #[test]
+fn histories_stay_serializable_while_instances_are_killed() {
+    let workloads = "--workloads list-append,bank --clients 3";
+    let said = run(&format!("--time 15s --fault-time 2s --seed 1 --faults kill,kill-all {workloads}"), &[], &[0]);
+    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+}
+
+#[test]
 #[ignore = "needs libfaketime"]
 fn nothing_is_found_in_quorate() {
     let said = run(
@@ -50,48 +57,6 @@ fn nothing_is_found_in_quorate() {
         &[0],
     );
     assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn weaker_levels_let_a_redistribution_pass_a_stream_of_migrations() {
-    let faults = "--time 4s --fault-time 2s --seed 1 --faults redistribute";
-    let said = run(&format!("--model read-committed --clients 4 --workloads parent-lock {faults}"), &[], &[0]);
-    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn weaker_levels_hold_at_home_and_while_tables_move() {
-    for placement in ["auto", "moving"] {
-        let faults = "--time 20s --fault-time 2s --seed 1 --faults kill,partition --workloads bank,list-append,unique";
-        let said = run(&format!("--model read-committed --placement {placement} {faults}"), &[], &[0]);
-        assert!(said.starts_with("No anomaly found") && said.contains(": moved") == (placement == "moving"), "{said}");
-    }
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn weaker_levels_hold_while_rows_and_management_move() {
-    for (model, faults) in
-        [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]
-    {
-        let workloads = "list-append,rw-register,bank,queue,join";
-        let line =
-            format!("--model {model} --time 2s --fault-time 2s --seed 1 --faults {faults} --workloads {workloads}");
-        let said = run(&line, &[], &[0]);
-        assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
-    }
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn reads_that_use_the_snapshots_of_another_level_are_found() {
-    let line = |model, level| {
-        format!("--model {model} --isolation {level} --time 3s --faults none --workloads list-append,rw-register")
-    };
-    hunt(&line("repeatable-read", "read-committed"), &["G-single in list-append", "lost-update in rw-register"]);
-    hunt(&line("read-committed", "repeatable-read"), &["G-monotonic-realtime in list-append"]);
 }
 
 #[test]
@@ -120,78 +85,6 @@ fn foreign_keys_queues_and_migrations_need_no_retry_at_read_committed() {
 
 fn without(rule: &str, line: &str, anomaly: &str) {
     hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn reads_that_are_not_validated_are_found() {
-    without("read_validation", "--time 2s --faults none --workloads write-skew", "G2-item in write-skew");
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn read_locks_that_a_prepare_forgets_are_found() {
-    without("read_locks", "--time 3s --faults none --workloads write-skew --clients 30", "G2-item in write-skew");
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn a_commit_that_a_participant_refused_is_found() {
-    without("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
-    without("all_prepare", "--time 2s --faults none --workloads join --clients 10", "fractured-read in join");
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn a_repetition_that_does_not_read_again_is_found() {
-    without("read_again", "--time 2s --faults none --workloads rw-register", "lost-update in rw-register");
-}
-
-#[test]
-#[ignore = "slow: make test-long runs it"]
-fn an_acknowledgement_before_the_fsync_is_found() {
-    without("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
-}
-
-#[tokio::test]
-#[ignore = "slow: make test-long runs it"]
-async fn postgresql_shows_what_its_levels_are_known_for() {
-    // Room for the records of all transactions of a run: PostgreSQL lets write skew through once it has to sum them up
-    // (docs/internals/testing.md).
-    let room = ["max_prepared_transactions=20000", "max_pred_locks_per_transaction=24", "max_locks_per_transaction=10"];
-    let postgres = Postgres::start_with(&room).await;
-    let at = |level| {
-        format!(
-            "--gateway postgresql://quorate@127.0.0.1:{}/demo --time 3s --isolation {level}",
-            postgres.gateways().ports[0]
-        )
-    };
-    hunt(
-        &at("read-committed"),
-        &["G-single in list-append", "lost-update in rw-register", "wrong-total in bank", "duplicate in queue"],
-    );
-    // Not `schema`: a table that PostgreSQL rewrites looks empty to older snapshots, at every level.
-    let workloads = "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key,audit,join";
-    let said =
-        hunt(&format!("{} {workloads}", at("repeatable-read")), &["G2-item in list-append", "G2-item in write-skew"]);
-    let mut found = said
-        .lines()
-        .filter_map(|line| line.strip_prefix("Anomalies found: ")?.split(" (").next())
-        .flat_map(|names| names.split(", "));
-    assert!(found.all(|name| name.starts_with("G2-item")), "{said}");
-
-    for level in ["read-committed", "repeatable-read"] {
-        run(&format!("{} --model {level} {workloads}", at(level)), &[], &[0]);
-    }
-
-    let own = ["--fault", "own", "echo struck $VICTIM >&2", "echo healed $VICTIM >&2"];
-    let said = run(&format!("{} {workloads} --fault-time 1s", at("serializable")), &own, &[0]);
-    let victims = |done| said.lines().filter_map(|line| line.strip_prefix(done)).collect::<Vec<_>>();
-    assert!(!victims("struck ").is_empty() && victims("struck ") == victims("healed "), "{said}");
-
-    let own = ["--fault", "own", "kill -HUP $PPID", "echo healed >&2"];
-    let said = run(&format!("{} --workloads set", at("serializable").replace("3s", "1h")), &own, &[0]);
-    assert!(said.contains("\nhealed\n"), "a hang-up ends a run in order: {said}");
 }
 
 #[test]
@@ -225,5 +118,130 @@ fn a_stored_run_is_judged_again_and_its_texts_stay_text() {
     ] {
         let (code, said) = torture(arguments);
         assert!(code == 2 && said.contains(cause), "{arguments:?}: {said}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn weaker_levels_let_a_redistribution_pass_a_stream_of_migrations() {
+        let faults = "--time 4s --fault-time 2s --seed 1 --faults redistribute";
+        let said = run(&format!("--model read-committed --clients 4 --workloads parent-lock {faults}"), &[], &[0]);
+        assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn weaker_levels_hold_at_home_and_while_tables_move() {
+        for placement in ["auto", "moving"] {
+            let faults =
+                "--time 20s --fault-time 2s --seed 1 --faults kill,partition --workloads bank,list-append,unique";
+            let said = run(&format!("--model read-committed --placement {placement} {faults}"), &[], &[0]);
+            assert!(
+                said.starts_with("No anomaly found") && said.contains(": moved") == (placement == "moving"),
+                "{said}"
+            );
+        }
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn weaker_levels_hold_while_rows_and_management_move() {
+        for (model, faults) in
+            [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]
+        {
+            let workloads = "list-append,rw-register,bank,queue,join";
+            let line =
+                format!("--model {model} --time 2s --fault-time 2s --seed 1 --faults {faults} --workloads {workloads}");
+            let said = run(&line, &[], &[0]);
+            assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+        }
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn reads_that_use_the_snapshots_of_another_level_are_found() {
+        let line = |model, level| {
+            format!("--model {model} --isolation {level} --time 3s --faults none --workloads list-append,rw-register")
+        };
+        hunt(&line("repeatable-read", "read-committed"), &["G-single in list-append", "lost-update in rw-register"]);
+        hunt(&line("read-committed", "repeatable-read"), &["G-monotonic-realtime in list-append"]);
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn reads_that_are_not_validated_are_found() {
+        without("read_validation", "--time 2s --faults none --workloads write-skew", "G2-item in write-skew");
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn read_locks_that_a_prepare_forgets_are_found() {
+        without("read_locks", "--time 3s --faults none --workloads write-skew --clients 30", "G2-item in write-skew");
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn a_commit_that_a_participant_refused_is_found() {
+        without("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
+        without("all_prepare", "--time 2s --faults none --workloads join --clients 10", "fractured-read in join");
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn a_repetition_that_does_not_read_again_is_found() {
+        without("read_again", "--time 2s --faults none --workloads rw-register", "lost-update in rw-register");
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
+    fn an_acknowledgement_before_the_fsync_is_found() {
+        without("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
+    }
+
+    #[tokio::test]
+    #[ignore = "slow: make test-long runs it"]
+    async fn postgresql_shows_what_its_levels_are_known_for() {
+        // Room for the records of all transactions of a run: PostgreSQL lets write skew through once it has to sum them
+        // up (docs/internals/testing.md).
+        let room =
+            ["max_prepared_transactions=20000", "max_pred_locks_per_transaction=24", "max_locks_per_transaction=10"];
+        let postgres = Postgres::start_with(&room).await;
+        let at = |level| {
+            format!(
+                "--gateway postgresql://quorate@127.0.0.1:{}/demo --time 3s --isolation {level}",
+                postgres.gateways().ports[0]
+            )
+        };
+        hunt(
+            &at("read-committed"),
+            &["G-single in list-append", "lost-update in rw-register", "wrong-total in bank", "duplicate in queue"],
+        );
+        // Not `schema`: a table that PostgreSQL rewrites looks empty to older snapshots, at every level.
+        let workloads = "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key,audit,join";
+        let said = hunt(
+            &format!("{} {workloads}", at("repeatable-read")),
+            &["G2-item in list-append", "G2-item in write-skew"],
+        );
+        let mut found = said
+            .lines()
+            .filter_map(|line| line.strip_prefix("Anomalies found: ")?.split(" (").next())
+            .flat_map(|names| names.split(", "));
+        assert!(found.all(|name| name.starts_with("G2-item")), "{said}");
+
+        for level in ["read-committed", "repeatable-read"] {
+            run(&format!("{} --model {level} {workloads}", at(level)), &[], &[0]);
+        }
+
+        let own = ["--fault", "own", "echo struck $VICTIM >&2", "echo healed $VICTIM >&2"];
+        let said = run(&format!("{} {workloads} --fault-time 1s", at("serializable")), &own, &[0]);
+        let victims = |done| said.lines().filter_map(|line| line.strip_prefix(done)).collect::<Vec<_>>();
+        assert!(!victims("struck ").is_empty() && victims("struck ") == victims("healed "), "{said}");
+
+        let own = ["--fault", "own", "kill -HUP $PPID", "echo healed >&2"];
+        let said = run(&format!("{} --workloads set", at("serializable").replace("3s", "1h")), &own, &[0]);
+        assert!(said.contains("\nhealed\n"), "a hang-up ends a run in order: {said}");
     }
 }

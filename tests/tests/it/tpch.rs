@@ -56,45 +56,50 @@ fn compared(query: u32, mut rows: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
     (order, rows)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn tpch_queries_answer_as_postgresql_does() {
-    let grid = Grid::start().await;
-    let postgres = Postgres::start().await;
-    let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
-    for statement in file("schema.sql").split(';').filter(|statement| !statement.trim().is_empty()) {
-        ours.batch(statement).await.unwrap();
-        theirs.batch(statement).await.unwrap();
-    }
-    let start = Instant::now();
-    for table in TABLES {
-        let data = generate(table);
-        let (begin, _) = (Instant::now(), load(&mut ours, table, &data).await);
-        println!("load {table}: {:?}", begin.elapsed());
-        load(&mut theirs, table, &data).await;
-    }
-    // Two queries would take it minutes otherwise.
-    theirs.batch("CREATE INDEX ON lineitem (l_partkey)").await.unwrap();
-    theirs.batch("ANALYZE").await.unwrap();
-    println!("load, both: {:?}", start.elapsed());
-    let (mut report, mut total) = (String::new(), Duration::ZERO);
-    for number in 1..=22 {
-        let query = file(&format!("q{number:02}.sql"));
-        let ((here, took), (there, took_there)) = (ask(&mut ours, &query).await, ask(&mut theirs, &query).await);
-        println!("q{number:02}: {took:?}, PostgreSQL {took_there:?}");
-        total += took;
-        let there = compared(number, there.unwrap());
-        match here.map(|rows| compared(number, rows)) {
-            Ok(here) if here == there => {}
-            Ok((keys, rows)) => {
-                let first = keys.iter().zip(&there.0).chain(rows.iter().zip(&there.1)).find(|(a, b)| a != b);
-                writeln!(report, "q{number:02}: {} rows, PostgreSQL {}: {first:?}", rows.len(), there.1.len()).unwrap();
-            }
-            Err(failure) => writeln!(report, "q{number:02}: {failure}").unwrap(),
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn tpch_queries_answer_as_postgresql_does() {
+        let grid = Grid::start().await;
+        let postgres = Postgres::start().await;
+        let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
+        for statement in file("schema.sql").split(';').filter(|statement| !statement.trim().is_empty()) {
+            ours.batch(statement).await.unwrap();
+            theirs.batch(statement).await.unwrap();
         }
-        assert!(!there.1.is_empty(), "q{number:02} asks for nothing");
+        let start = Instant::now();
+        for table in TABLES {
+            let data = generate(table);
+            let (begin, _) = (Instant::now(), load(&mut ours, table, &data).await);
+            println!("load {table}: {:?}", begin.elapsed());
+            load(&mut theirs, table, &data).await;
+        }
+        // Two queries would take it minutes otherwise.
+        theirs.batch("CREATE INDEX ON lineitem (l_partkey)").await.unwrap();
+        theirs.batch("ANALYZE").await.unwrap();
+        println!("load, both: {:?}", start.elapsed());
+        let (mut report, mut total) = (String::new(), Duration::ZERO);
+        for number in 1..=22 {
+            let query = file(&format!("q{number:02}.sql"));
+            let ((here, took), (there, took_there)) = (ask(&mut ours, &query).await, ask(&mut theirs, &query).await);
+            println!("q{number:02}: {took:?}, PostgreSQL {took_there:?}");
+            total += took;
+            let there = compared(number, there.unwrap());
+            match here.map(|rows| compared(number, rows)) {
+                Ok(here) if here == there => {}
+                Ok((keys, rows)) => {
+                    let first = keys.iter().zip(&there.0).chain(rows.iter().zip(&there.1)).find(|(a, b)| a != b);
+                    writeln!(report, "q{number:02}: {} rows, PostgreSQL {}: {first:?}", rows.len(), there.1.len())
+                        .unwrap();
+                }
+                Err(failure) => writeln!(report, "q{number:02}: {failure}").unwrap(),
+            }
+            assert!(!there.1.is_empty(), "q{number:02} asks for nothing");
+        }
+        println!("all queries: {total:?}");
+        assert!(report.is_empty(), "{report}");
+        grid.finish().await;
     }
-    println!("all queries: {total:?}");
-    assert!(report.is_empty(), "{report}");
-    grid.finish().await;
 }

@@ -22,31 +22,6 @@ async fn rows(grid: &Grid, table: &str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_killed_and_whoever_returns_first_nothing_is_lost_under_load() {
-    let mut grid = Grid::start_with(Options { k: 2, replica_sets: 1, ..Options::default() }).await;
-    let kinds: Vec<bool> = grid.status().await.unwrap().elements.iter().map(|element| element.witness).collect();
-    assert_eq!(kinds, [false, false, true]);
-    Bank::create(&grid.gateways(), 500).await.unwrap();
-    let bank = Bank::start(&grid.gateways(), 500, 4, 1, 2);
-    grid.kill(1);
-    // Every ordered pair: who has missed commits comes back while one that has them is gone.
-    for (back, killed) in [(1, 2), (2, 1), (1, 3), (3, 2), (2, 3), (3, 1)] {
-        bank.progress(100).await;
-        grid.kill(killed);
-        grid.restart(back);
-    }
-    bank.progress(100).await;
-    // And the other way round.
-    grid.kill(2);
-    grid.restart(2);
-    bank.progress(100).await;
-    grid.restart(1);
-    grid.settled().await;
-    bank.finish().await.unwrap();
-    grid.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_without_rows() {
     let config = "log_retention = '16MiB'\nlog_retention_time = '1s'".to_owned();
     let mut grid = Grid::start_with(Options {
@@ -128,4 +103,33 @@ async fn changes_of_k_that_bring_and_drop_a_witness_survive_kills() {
     }
     assert_eq!(rows(&grid, "t").await, 5998);
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn whoever_is_killed_and_whoever_returns_first_nothing_is_lost_under_load() {
+        let mut grid = Grid::start_with(Options { k: 2, replica_sets: 1, ..Options::default() }).await;
+        let kinds: Vec<bool> = grid.status().await.unwrap().elements.iter().map(|element| element.witness).collect();
+        assert_eq!(kinds, [false, false, true]);
+        Bank::create(&grid.gateways(), 500).await.unwrap();
+        let bank = Bank::start(&grid.gateways(), 500, 4, 1, 2);
+        grid.kill(1);
+        // Every ordered pair: who has missed commits comes back while one that has them is gone.
+        for (back, killed) in [(1, 2), (2, 1), (1, 3), (3, 2), (2, 3), (3, 1)] {
+            bank.progress(100).await;
+            grid.kill(killed);
+            grid.restart(back);
+        }
+        bank.progress(100).await;
+        // And the other way round.
+        grid.kill(2);
+        grid.restart(2);
+        bank.progress(100).await;
+        grid.restart(1);
+        grid.settled().await;
+        bank.finish().await.unwrap();
+        grid.finish().await;
+    }
 }

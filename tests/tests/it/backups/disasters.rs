@@ -93,107 +93,6 @@ async fn the_backup_before_an_eviction_is_advised_and_kept_until_it_is_deleted()
     grid.admin().must(&format!("dbBackup demo -to {location} -verify")).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn a_damaged_chain_is_replaced_and_a_failing_backup_is_a_warning() {
-    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
-    let folder = tempfile::tempdir().unwrap();
-    let (location, away) = (folder.path().join("backups"), folder.path().join("away"));
-    std::fs::create_dir(&location).unwrap();
-    let backup = format!("dbBackup demo -to {}", location.display());
-    let (incremental, verify) = (format!("{backup} -incremental"), format!("{backup} -verify"));
-    grid.session(1).batch(FAMILY).await.unwrap();
-    assert!(taken(&grid, &incremental).await.full);
-
-    // Only reading finds damage that leaves the size of a chunk unchanged.
-    for chunk in files(&location.join("demo/chunks")) {
-        std::fs::write(&chunk, vec![0; chunk.metadata().unwrap().len() as usize]).unwrap();
-    }
-    refused(&grid, &verify, "is damaged").await;
-    assert!(taken(&grid, &incremental).await.full && !taken(&grid, &incremental).await.full);
-    grid.admin().must(&verify).await;
-
-    grid.admin().must(&format!("{backup} -continuous")).await;
-    std::fs::rename(&location, &away).unwrap();
-    grid.session(1).batch("DELETE FROM child").await.unwrap();
-    warnings(&grid, "the failure is shown", |text| text.contains("keeps failing") && text.contains("not exist")).await;
-    std::fs::rename(&away, &location).unwrap();
-    warnings(&grid, "the warning ends", str::is_empty).await;
-
-    grid.admin().must("dbBackup demo -cancel").await;
-    grid.admin().must(&format!("dbBackupDelete demo -from {} -all", location.display())).await;
-    assert!(["backups", "chunks", "grid"].iter().all(|part| files(&location.join("demo").join(part)).is_empty()));
-    assert_eq!(reply(&grid, "dbBackup demo -wait").await.jobs, []);
-    grid.finish().await;
-}
-
-/// "Two of three hosts are lost" in `docs/operating/recovery.md`.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn two_lost_hosts_are_rebuilt_by_the_runbook() {
-    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
-    let folder = tempfile::tempdir().unwrap();
-    let (location, admin) = (folder.path().display(), grid.admin_at(1));
-    // The survivor falls behind the continuous backup.
-    grid.session(1).batch(FAMILY).await.unwrap();
-    assert!(grid.admin().verify("demo").await.unwrap().identical);
-    // The model records a full backup before the command returns.
-    admin.must(&format!("dbBackup demo -to {location}")).await;
-    admin.must(&format!("dbBackup demo -to {location} -continuous")).await;
-    eventually("all managers know of the backup", SETTLE, async || {
-        let events = admin.run(&["--json", "dbStatus", "demo"]).await.done()?;
-        let status = &serde_json::from_str::<quorate_proto::admin::DbStatusReply>(&events)?.databases[0];
-        ensure!(status.heard_sequence >= status.sequence);
-        Ok(())
-    })
-    .await;
-    grid.kill(1);
-    eventually("a later commit is backed up", SETTLE, async || {
-        grid.session(2).batch("INSERT INTO parent VALUES (91) ON CONFLICT DO NOTHING").await?;
-        Ok(())
-    })
-    .await;
-    let epoch = grid.session(2).number("CALL epoch_create()").await.unwrap() as u64;
-    job(&grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
-    for number in [2, 3] {
-        grid.kill(number);
-    }
-    for number in [2, 3] {
-        std::fs::remove_dir_all(grid.instance(number).data()).unwrap();
-    }
-    grid.restart(1);
-
-    let until_done = async |line: &str| {
-        eventually(line, SETTLE, async || admin.run(&Vec::from_iter(line.split(' '))).await.done()).await
-    };
-    until_done("mgmtActiveStart -force").await;
-    let restore = format!("dbRestore demo -from {location} -as demo_restored");
-    assert!(until_done("dbRevive demo -dryRun").await.contains(&restore));
-    admin.must("dbBackup demo -pause").await;
-    admin.must("dbRevive demo -yes").await;
-    refused(&grid, &restore, "these instances are down").await;
-    assert!(admin.must("gridDisplay").await.contains("Warning: The grid has only one management instance"));
-    for line in ["instanceReplace localhost.instance2", "instanceReplace localhost.instance3", "modelApply"] {
-        admin.must(line).await;
-    }
-    (2..=3).for_each(|number| grid.restart(number));
-    admin.must("modelApply -wait").await;
-    for number in 2..=3 {
-        until_done(&format!("mgmtStandbyStart localhost.instance{number}")).await;
-    }
-    admin.must("dbVerify demo -orphans").await;
-    admin.must(&restore).await;
-    admin.must("dbOpen demo_restored -wait").await;
-    for (database, rows) in [("demo", 90), ("demo_restored", 91)] {
-        assert_eq!(session(&grid, database).number("SELECT count(*) FROM parent").await.unwrap(), rows);
-    }
-    admin.must("dbBackup demo -resume").await;
-    await_shipping(&grid).await;
-    warnings(&grid, "no warning is left", str::is_empty).await;
-    assert!(!admin.must("dbStatus demo").await.contains("Warning"));
-    grid.finish().await;
-}
-
 /// "Restore a lost grid" in `docs/operating/restore.md`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_grid_comes_back_from_its_backups_alone() {
@@ -250,4 +149,110 @@ async fn a_lost_grid_comes_back_from_its_backups_alone() {
     let again: GridRestoreReply = serde_json::from_str(&grid.admin().must(&format!("--json {restore}")).await).unwrap();
     assert!(again.already && connect("second").await.is_err());
     grid.finish().await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn a_damaged_chain_is_replaced_and_a_failing_backup_is_a_warning() {
+        let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
+        let folder = tempfile::tempdir().unwrap();
+        let (location, away) = (folder.path().join("backups"), folder.path().join("away"));
+        std::fs::create_dir(&location).unwrap();
+        let backup = format!("dbBackup demo -to {}", location.display());
+        let (incremental, verify) = (format!("{backup} -incremental"), format!("{backup} -verify"));
+        grid.session(1).batch(FAMILY).await.unwrap();
+        assert!(taken(&grid, &incremental).await.full);
+
+        // Only reading finds damage that leaves the size of a chunk unchanged.
+        for chunk in files(&location.join("demo/chunks")) {
+            std::fs::write(&chunk, vec![0; chunk.metadata().unwrap().len() as usize]).unwrap();
+        }
+        refused(&grid, &verify, "is damaged").await;
+        assert!(taken(&grid, &incremental).await.full && !taken(&grid, &incremental).await.full);
+        grid.admin().must(&verify).await;
+
+        grid.admin().must(&format!("{backup} -continuous")).await;
+        std::fs::rename(&location, &away).unwrap();
+        grid.session(1).batch("DELETE FROM child").await.unwrap();
+        warnings(&grid, "the failure is shown", |text| text.contains("keeps failing") && text.contains("not exist"))
+            .await;
+        std::fs::rename(&away, &location).unwrap();
+        warnings(&grid, "the warning ends", str::is_empty).await;
+
+        grid.admin().must("dbBackup demo -cancel").await;
+        grid.admin().must(&format!("dbBackupDelete demo -from {} -all", location.display())).await;
+        assert!(["backups", "chunks", "grid"].iter().all(|part| files(&location.join("demo").join(part)).is_empty()));
+        assert_eq!(reply(&grid, "dbBackup demo -wait").await.jobs, []);
+        grid.finish().await;
+    }
+
+    /// "Two of three hosts are lost" in `docs/operating/recovery.md`.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn two_lost_hosts_are_rebuilt_by_the_runbook() {
+        let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+        let folder = tempfile::tempdir().unwrap();
+        let (location, admin) = (folder.path().display(), grid.admin_at(1));
+        // The survivor falls behind the continuous backup.
+        grid.session(1).batch(FAMILY).await.unwrap();
+        assert!(grid.admin().verify("demo").await.unwrap().identical);
+        // The model records a full backup before the command returns.
+        admin.must(&format!("dbBackup demo -to {location}")).await;
+        admin.must(&format!("dbBackup demo -to {location} -continuous")).await;
+        eventually("all managers know of the backup", SETTLE, async || {
+            let events = admin.run(&["--json", "dbStatus", "demo"]).await.done()?;
+            let status = &serde_json::from_str::<quorate_proto::admin::DbStatusReply>(&events)?.databases[0];
+            ensure!(status.heard_sequence >= status.sequence);
+            Ok(())
+        })
+        .await;
+        grid.kill(1);
+        eventually("a later commit is backed up", SETTLE, async || {
+            grid.session(2).batch("INSERT INTO parent VALUES (91) ON CONFLICT DO NOTHING").await?;
+            Ok(())
+        })
+        .await;
+        let epoch = grid.session(2).number("CALL epoch_create()").await.unwrap() as u64;
+        job(&grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
+        for number in [2, 3] {
+            grid.kill(number);
+        }
+        for number in [2, 3] {
+            std::fs::remove_dir_all(grid.instance(number).data()).unwrap();
+        }
+        grid.restart(1);
+
+        let until_done = async |line: &str| {
+            eventually(line, SETTLE, async || admin.run(&Vec::from_iter(line.split(' '))).await.done()).await
+        };
+        until_done("mgmtActiveStart -force").await;
+        let restore = format!("dbRestore demo -from {location} -as demo_restored");
+        assert!(until_done("dbRevive demo -dryRun").await.contains(&restore));
+        admin.must("dbBackup demo -pause").await;
+        admin.must("dbRevive demo -yes").await;
+        refused(&grid, &restore, "these instances are down").await;
+        assert!(admin.must("gridDisplay").await.contains("Warning: The grid has only one management instance"));
+        for line in ["instanceReplace localhost.instance2", "instanceReplace localhost.instance3", "modelApply"] {
+            admin.must(line).await;
+        }
+        (2..=3).for_each(|number| grid.restart(number));
+        admin.must("modelApply -wait").await;
+        for number in 2..=3 {
+            until_done(&format!("mgmtStandbyStart localhost.instance{number}")).await;
+        }
+        admin.must("dbVerify demo -orphans").await;
+        admin.must(&restore).await;
+        admin.must("dbOpen demo_restored -wait").await;
+        for (database, rows) in [("demo", 90), ("demo_restored", 91)] {
+            assert_eq!(session(&grid, database).number("SELECT count(*) FROM parent").await.unwrap(), rows);
+        }
+        admin.must("dbBackup demo -resume").await;
+        await_shipping(&grid).await;
+        warnings(&grid, "no warning is left", str::is_empty).await;
+        assert!(!admin.must("dbStatus demo").await.contains("Warning"));
+        grid.finish().await;
+    }
 }

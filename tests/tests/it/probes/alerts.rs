@@ -55,40 +55,47 @@ async fn panel(address: &str, title: &str) -> anyhow::Result<Option<u32>> {
     Ok(result.first().map(|sample| sample["value"][1].as_str().unwrap().parse().unwrap()))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn alerts_fire_for_one_two_and_three_stopped_instances() {
-    let mut grid = Grid::start().await;
-    let [address, targets @ ..] = [(); 4].map(|()| format!("127.0.0.1:{}", grid.port()));
-    for (number, target) in (1..).zip(&targets) {
-        grid.reconfigure(number, "http_listen", target).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn alerts_fire_for_one_two_and_three_stopped_instances() {
+        let mut grid = Grid::start().await;
+        let [address, targets @ ..] = [(); 4].map(|()| format!("127.0.0.1:{}", grid.port()));
+        for (number, target) in (1..).zip(&targets) {
+            grid.reconfigure(number, "http_listen", target).await;
+        }
+        let _prometheus = start_prometheus(grid.folder(), &address, &targets);
+        let expect = async |alerts: &[&str], down: u32, unavailable: Option<u32>| {
+            eventually(&format!("{down} instances are reported as down"), SETTLE, async || {
+                let firing = query(&address, "count by (alertname) (ALERTS{alertstate='firing'})").await?;
+                let mut firing =
+                    Vec::from_iter(firing.iter().filter_map(|alert| alert["metric"]["alertname"].as_str()));
+                firing.sort_unstable();
+                ensure!(
+                    firing.iter().map(|name| name.trim_start_matches("Quorate")).eq(alerts.iter().copied()),
+                    "{firing:?}"
+                );
+                let shown = (
+                    panel(&address, "Instances down").await?,
+                    panel(&address, "Replica sets without a majority").await?,
+                );
+                ensure!(shown == (Some(down), unavailable), "{shown:?}");
+                ensure!(down > 0 || query(&address, "quorate_ready").await?.len() == 3, "not all were scraped");
+                Ok(())
+            })
+            .await;
+        };
+        expect(&[], 0, Some(0)).await;
+        grid.kill(3);
+        expect(&["InstanceDown", "ScrapeFailing"], 1, Some(0)).await;
+        grid.kill(2);
+        expect(&["DataUnavailable", "InstanceDown", "NoManagement", "NotReady", "ScrapeFailing"], 2, Some(3)).await;
+        grid.kill(1);
+        expect(&["GridDown", "ScrapeFailing"], 3, None).await;
+        (1..=3).for_each(|number| grid.restart(number));
+        expect(&[], 0, Some(0)).await;
+        grid.finish().await;
     }
-    let _prometheus = start_prometheus(grid.folder(), &address, &targets);
-    let expect = async |alerts: &[&str], down: u32, unavailable: Option<u32>| {
-        eventually(&format!("{down} instances are reported as down"), SETTLE, async || {
-            let firing = query(&address, "count by (alertname) (ALERTS{alertstate='firing'})").await?;
-            let mut firing = Vec::from_iter(firing.iter().filter_map(|alert| alert["metric"]["alertname"].as_str()));
-            firing.sort_unstable();
-            ensure!(
-                firing.iter().map(|name| name.trim_start_matches("Quorate")).eq(alerts.iter().copied()),
-                "{firing:?}"
-            );
-            let shown =
-                (panel(&address, "Instances down").await?, panel(&address, "Replica sets without a majority").await?);
-            ensure!(shown == (Some(down), unavailable), "{shown:?}");
-            ensure!(down > 0 || query(&address, "quorate_ready").await?.len() == 3, "not all were scraped");
-            Ok(())
-        })
-        .await;
-    };
-    expect(&[], 0, Some(0)).await;
-    grid.kill(3);
-    expect(&["InstanceDown", "ScrapeFailing"], 1, Some(0)).await;
-    grid.kill(2);
-    expect(&["DataUnavailable", "InstanceDown", "NoManagement", "NotReady", "ScrapeFailing"], 2, Some(3)).await;
-    grid.kill(1);
-    expect(&["GridDown", "ScrapeFailing"], 3, None).await;
-    (1..=3).for_each(|number| grid.restart(number));
-    expect(&[], 0, Some(0)).await;
-    grid.finish().await;
 }
