@@ -1,9 +1,12 @@
-# The daily loop. Everything is built with the one profile `release`, outside the clone.
+# There are two builds, both outside the clone. The quick one is unoptimized and has debug assertions; it serves demo,
+# test, test-quick, test-sql and check. All other targets use the optimized one.
 #
-#   make demo     build, then a grid of three instances on this machine with a SQL prompt   (ARGS="--no-shell --data DIR …")
-#   make test     build, then the tests, those with real instances too                      (ARGS="name of a test")
+#   make demo     a grid of three instances on this machine, with a SQL prompt              (ARGS="--no-shell --data DIR …")
+#   make test     unit tests, golden scripts, short simulations, real grids under kill -9   (ARGS="name of any test")
 #   make test-quick  only the tests that start no server                                    (ARGS="name of a test")
-#   make test-long   million-row tests and the torture canaries, which make test leaves out (ARGS="name of a test")
+#   make test-sql    only the golden scripts, with the least building                       (ARGS="schema/views")
+#   make test-release  the tests that need optimized code; CI runs them after make test     (ARGS="name of a test")
+#   make test-long   million-row tests and the torture canaries, which CI leaves out        (ARGS="name of a test")
 #   make test-cluster  the image and the Helm chart on a Kubernetes control plane; as root  (ARGS=--update)
 #   make check    formatting, clippy and docs, warnings denied; reads only
 #   make fix      writes what `make check` would ask for and a tool can do
@@ -34,7 +37,7 @@
 #   make simulate  many seeds of transactions, then of the whole grid: about an hour        (RUNS=40000 SEEDS=1000 FIRST=1)
 #   make soak     greedy statements on a small disk, a million generated ones, and 20,000 queries beside PostgreSQL
 #   make package  a Debian package, a tar archive for any x86-64 Linux since glibc 2.28, and an image, in dist/
-#   make build    the programs quorate, quorate-admin, quorate-torture and quorate-simulate
+#   make build    the optimized programs quorate, quorate-admin, quorate-torture and quorate-simulate
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -44,15 +47,16 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorate/target
 # A clang++ that saves most of the time that RocksDB takes to compile.
 export PATH := $(CURDIR)/scripts/compiler:$(PATH)
 BIN := $(CARGO_TARGET_DIR)/release
+QUICK_BIN := $(CARGO_TARGET_DIR)/debug
 ARGS ?=
 
-# Rebuilds after an edit are faster this way, and the first build of our own crates is slower.
+# Makes optimized rebuilds faster, and the first build of our own crates slower. The quick build is always incremental.
 ifeq ($(INCREMENTAL),1)
 export CARGO_PROFILE_RELEASE_INCREMENTAL := true
 export CARGO_PROFILE_RELEASE_CODEGEN_UNITS := 16
 endif
 
-# All commands name the whole workspace: with one set of packages cargo settles on one set of features, and RocksDB is compiled once.
+# All commands name the whole workspace: cargo then chooses one set of features, and compiles each dependency once.
 CARGO_SCOPE := --release --workspace
 
 .PHONY: help
@@ -62,7 +66,7 @@ help:
 .PHONY: build
 build:
 	@scripts/install-prerequisites build
-	cargo build $(CARGO_SCOPE) --bins
+	@scripts/build release
 
 .PHONY: package
 package:
@@ -76,29 +80,55 @@ test-cluster: build
 
 .PHONY: demo
 demo:
-	@scripts/install-prerequisites build
-	cargo build $(CARGO_SCOPE) --bin quorate --bin quorate-admin
-	@exec "$(BIN)/quorate" demo $(ARGS)
+	@if scripts/build is-current; then exec "$(BIN)/quorate" demo $(ARGS); fi; \
+	scripts/install-prerequisites build; \
+	scripts/build quick --bin quorate --bin quorate-admin; \
+	exec "$(QUICK_BIN)/quorate" demo $(ARGS)
 
 # Tests are marked `#[ignore]` only to keep them from plain `cargo test`, which installs and schedules nothing.
-NEXTEST := cargo nextest run $(CARGO_SCOPE) --run-ignored all
+# .config/nextest.toml says which tests each profile runs, and how many at once.
+NEXTEST = runnable=$$(scripts/runnable-tests); cargo nextest run --workspace --run-ignored all -E "$$runnable"
+# Only these test binaries have tests that need optimized code.
+RELEASE_TESTS := --test it --test grid
 
-# .config/nextest.toml says which tests each target runs, and how many at once.
-.PHONY: test test-long
-test test-long: build-tests
-	$(if $(filter test-long,$@),@scripts/install-prerequisites prometheus psycopg)
-	runnable=$$(scripts/runnable-tests); $(NEXTEST) -E "$$runnable" --profile $(if $(filter test-long,$@),long,default) $(ARGS)
-	$(if $(ARGS)$(filter test-long,$@),,tests/queries/run --quorate "$(BIN)/quorate")
+.PHONY: test
+test: build-tests
+ifeq ($(ARGS),)
+	cargo nextest run --workspace --run-ignored all
+else
+	@scripts/install-prerequisites test
+	$(NEXTEST) --profile full $(ARGS)
+endif
 
 .PHONY: build-tests
 build-tests:
-	@scripts/install-prerequisites build test nextest
-	cargo build $(CARGO_SCOPE) --bins --tests --example manuals
+	@scripts/install-prerequisites build nextest
+	@scripts/build quick --bins --tests --example manuals
 
 .PHONY: test-quick
-test-quick:
-	@scripts/install-prerequisites build nextest
-	$(NEXTEST) --profile quick $(ARGS)
+test-quick: build-tests
+	cargo nextest run --workspace --run-ignored all --profile quick $(ARGS)
+
+.PHONY: test-sql
+test-sql:
+	@scripts/install-prerequisites build
+	@scripts/build quick --test sql
+	QUORATE_SCRIPT="testscripts/$(ARGS)" cargo test --workspace --test sql scripts::
+
+.PHONY: test-release
+test-release: build-release-tests
+	$(NEXTEST) --release $(RELEASE_TESTS) --profile full $(ARGS)
+	$(if $(ARGS),,tests/queries/run --quorate "$(BIN)/quorate")
+
+.PHONY: test-long
+test-long: build-release-tests
+	@scripts/install-prerequisites prometheus psycopg
+	$(NEXTEST) --release $(RELEASE_TESTS) --profile long $(ARGS)
+
+.PHONY: build-release-tests
+build-release-tests:
+	@scripts/install-prerequisites build test nextest
+	@scripts/build release $(RELEASE_TESTS) --example manuals
 
 # A run that finds something ends it, and keeps its directory.
 TIME ?= 10m
@@ -130,7 +160,7 @@ simulate: build
 
 .PHONY: soak
 soak: build
-	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::greedy -- --include-ignored
+	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::long::greedy -- --include-ignored
 	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated:: -- --include-ignored
 	tests/queries/run --quorate "$(BIN)/quorate" --instances 3 --seed 100 --seeds 20 --cases 1000
 
@@ -165,21 +195,21 @@ check-text:
 	scripts/check-manual
 
 check-clippy:
-	cargo clippy $(CARGO_SCOPE) --locked --all-targets -- -D warnings
+	cargo clippy --workspace --locked --all-targets -- -D warnings
 
 check-docs:
-	RUSTDOCFLAGS="-D warnings" cargo doc $(CARGO_SCOPE) --locked --no-deps --document-private-items
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --locked --no-deps --document-private-items
 
 .PHONY: fix
 fix:
 	@scripts/install-prerequisites build
-	cargo clippy $(CARGO_SCOPE) --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
 .PHONY: bench
 bench:
 	@scripts/install-prerequisites build bench
-	cargo build $(CARGO_SCOPE) --bins --example etcd_load
+	@scripts/build release --example etcd_load
 	@bench/run --quorate "$(BIN)/quorate" --etcd-load "$(BIN)/examples/etcd_load" $(ARGS)
 	@bench/neighbours --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
 	@exec bench/tls --quorate "$(BIN)/quorate" $(filter --short,$(ARGS))
@@ -215,11 +245,11 @@ bench-aging bench-objects: bench-%: build
 .PHONY: bench-tpch
 bench-tpch:
 	@scripts/install-prerequisites build bench
-	cargo build $(CARGO_SCOPE) --bins --example tpch_rows
+	@scripts/build release --example tpch_rows
 	@exec bench/tpch --quorate "$(BIN)/quorate" --tpch-rows "$(BIN)/examples/tpch_rows" $(ARGS)
 
 .PHONY: compare
 compare:
 	@scripts/install-prerequisites build bench
-	cargo build $(CARGO_SCOPE) --bins --example tpch_rows
+	@scripts/build release --example tpch_rows
 	@exec bench/compare --quorate "$(BIN)/quorate" --tpch-rows "$(BIN)/examples/tpch_rows" $(ARGS)
