@@ -37,9 +37,6 @@ const LIMITS: [(&str, &str); 8] = [
     ("leaders_follow_load", "off"),
 ];
 
-/// These need the newest feature level.
-const NEWEST_WORKLOADS: [&str; 3] = ["booking", "changes", "parent-lock"];
-
 /// Options that replace a seed's choices.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Instead of the seed's choice")]
@@ -195,20 +192,6 @@ impl Plan {
         }
         for episode in &mut plan.episodes {
             episode.length = overrides.fault_time.unwrap_or(episode.length);
-        }
-        // The other placements are features of the newest level.
-        if plan.is_upgraded() && overrides.placement.is_some_and(|placement| placement != Placement::Hash) {
-            ensure!(overrides.faults.is_empty(), "finalize needs --placement hash");
-            for episode in &mut plan.episodes {
-                episode.operation.take_if(|operation| *operation == Operation::Finalize);
-            }
-        }
-        if plan.is_upgraded() {
-            plan.placement = Placement::Hash;
-            if overrides.workloads.is_empty() {
-                let older = Vec::from_iter(workload::ALL.iter().filter(|kind| !NEWEST_WORKLOADS.contains(&kind.name)));
-                plan.workloads = older.choose_multiple(rng, workloads).copied().collect();
-            }
         }
         let mut keys = toml::toml! { single_host = true data = "data" };
         keys.extend(plan.keys());

@@ -98,7 +98,6 @@ fn wrong_options_are_refused_with_their_remedy() {
     for (line, remedy) in [
         ("run 1 --faults kill+flood", "use kill, power-cut"),
         ("sweep -- --faults add+drain", "put a comma between"),
-        ("run 1 --faults finalize --placement auto", "--placement hash"),
         ("run 1 --set read_lease", "KEY=VALUE"),
         ("run 1 --set heartbeat=soon", "heartbeat"),
     ] {

@@ -18,7 +18,7 @@ use quorate_tests::wait::eventually;
 use tempfile::TempDir;
 
 /// The feature level of this build.
-pub(super) const NEWEST_LEVEL: u32 = 4;
+pub(super) const NEWEST_LEVEL: u32 = 5;
 
 fn fixture(release: &str, file: &str) -> PathBuf {
     Path::new("formats").join(release).join(file)
@@ -98,6 +98,46 @@ async fn write_format_3(session: &mut Session) {
     session.batch("SET ROLE visitor").await.unwrap();
     assert_eq!(session.number("SELECT sum(id) FROM shop.item WHERE words @@ 'run'").await.unwrap(), 10);
     session.batch("RESET ROLE").await.unwrap();
+}
+
+/// Writes to the objects of `format4.sql`: their constraints, triggers and privileges apply.
+pub(super) async fn write_format_4(session: &mut Session) {
+    for (statement, code) in [
+        ("INSERT INTO hotel.room (name) VALUES ('Äpfel')", "23505"),
+        ("INSERT INTO hotel.booking VALUES (1, '[4,6)')", "23P01"),
+        ("INSERT INTO hotel.rate VALUES (1, '[9,11)', 1)", "23P01"),
+        ("INSERT INTO hotel.staff VALUES (100, 'Cy')", "23514"),
+        ("INSERT INTO hotel.payment VALUES (2)", "23503"),
+        ("SET LOCAL ROLE manager; UPDATE hotel.payment SET bill = 1", "42501"),
+        ("REVOKE SELECT ON hotel.guest FROM manager", "2BP01"),
+    ] {
+        assert_eq!(session.refused(statement).await, code, "{statement}");
+    }
+    let insert = "INSERT INTO hotel.room (name, beds) VALUES ('suites', -1) RETURNING id";
+    assert!(session.number(insert).await.unwrap() > 3);
+    assert_eq!(session.number("SELECT beds FROM hotel.room WHERE words @@ 'suit'").await.unwrap(), -1);
+    for statement in [
+        "DELETE FROM hotel.bill WHERE id = 11",
+        "UPDATE hotel.staff SET name = upper(name)",
+        "UPDATE hotel.guest SET years = 50 WHERE id = 7",
+        "ALTER TABLE hotel.room DROP CONSTRAINT has_name",
+    ] {
+        session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
+    assert_eq!(session.number("SELECT hotel.product(bill) FROM hotel.payment").await.unwrap(), 1);
+    assert_eq!(session.value("SELECT name FROM hotel.cook").await.unwrap(), "BOB");
+    assert_eq!(session.number("SET LOCAL ROLE clerk; SELECT hotel.oldest()").await.unwrap(), 50);
+}
+
+/// The database of `collated.sql` finds and orders its keys by its default collation.
+async fn write_collated(gateways: Gateways) {
+    let gateways = Gateways { database: "collated".to_owned(), ..gateways };
+    eventually("the database is open", SETTLE, async || Ok(gateways.only(0).batch("TABLE word").await?)).await;
+    let mut session = gateways.only(0);
+    assert_eq!(session.refused("INSERT INTO word VALUES ('Äpfel')").await, "23505");
+    session.batch("INSERT INTO word VALUES ('Öl')").await.unwrap();
+    let words = "SELECT string_agg(word, ' ' ORDER BY word) FROM word WHERE word > 'a'";
+    assert_eq!(session.value(words).await.unwrap(), "Äpfel boxes Öl Zebra");
 }
 
 /// This build, running on the data directory of a release.
@@ -248,6 +288,33 @@ async fn a_data_directory_of_format_3_opens() {
     reopened.finalize().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_format_4_opens() {
+    let mut reopened = Reopened::start("1ce2ff3").await;
+    let session = &mut reopened.session;
+    assert_rows(session, "1ce2ff3").await;
+    let changes = "SELECT data FROM pg_logical_slot_get_changes('fixture', NULL, NULL) WHERE data LIKE 'table %'";
+    let changes = Vec::from_iter(session.rows(changes).await.unwrap().into_iter().flatten().flatten());
+    assert_eq!(changes[0], "table hotel.guest: UPDATE: id[integer]:3 city[text]:'city 0' years[integer]:40");
+    assert_eq!(changes[changes.len() - 1], "table public.heap: INSERT: n[integer]:99 note[text]:'from the log'");
+    for (query, expected) in [
+        ("SHOW quorate.placement", "auto"),
+        ("SHOW quorate.sequences", "ordered"),
+        ("SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'demo'", "A fixture"),
+        ("SET LOCAL ROLE auditor; SELECT count(*) FROM hotel.rate", "2"),
+    ] {
+        assert_eq!(session.value(query).await.unwrap(), expected, "{query}");
+    }
+    write_format_1(session).await;
+    write_format_2(session).await;
+    write_format_3(session).await;
+    write_format_4(session).await;
+    assert_eq!(session.number("SELECT count(*) FROM quorate_outdated_objects").await.unwrap(), 0);
+    write_collated(reopened.gateways()).await;
+    assert_eq!(reopened.level("gridUpgrade").await, 4);
+    reopened.finalize().await;
+}
+
 async fn restore(release: &str, format: u32) {
     let folder = unpack(release, "backup.tar.gz");
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
@@ -255,11 +322,20 @@ async fn restore(release: &str, format: u32) {
     grid.admin().must(&format!("dbRestore demo -from {} -as restored -replicaSets 3", location.display())).await;
     grid.admin().must("dbOpen restored -wait").await;
     let mut session = Gateways { database: "restored".to_owned(), ..grid.gateways() }.only(0);
+    if format >= 4 {
+        session.batch("CREATE ROLE manager; CREATE ROLE clerk").await.unwrap();
+    }
     assert_rows(&mut session, release).await;
     write_format_1(&mut session).await;
     write_format_2(&mut session).await;
     if format >= 3 {
         write_format_3(&mut session).await;
+    }
+    if format >= 4 {
+        write_format_4(&mut session).await;
+        grid.admin().must(&format!("dbRestore collated -from {}", location.display())).await;
+        grid.admin().must("dbOpen collated -wait").await;
+        write_collated(grid.gateways()).await;
     }
     grid.admin().must("dbVerify restored").await;
     grid.finish().await;
@@ -273,4 +349,9 @@ async fn a_backup_of_format_2_is_restored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_format_3_is_restored() {
     restore("848f68a", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_4_is_restored() {
+    restore("1ce2ff3", 4).await;
 }

@@ -14,7 +14,7 @@ use quorate_tests::sql::Gateways;
 use quorate_tests::wait::eventually;
 
 use crate::distribution::{ALL_KINDS, contents};
-use crate::formats::NEWEST_LEVEL;
+use crate::formats::{NEWEST_LEVEL, write_format_4};
 use crate::topology::second_returns_among_strangers;
 
 /// The first release; it knows no feature levels.
@@ -23,7 +23,11 @@ const FIRST: &str = "496a7fb";
 const SECOND: &str = "83fbcf3";
 /// The release of feature level 3.
 const THIRD: &str = "848f68a";
+/// The release of feature level 4.
+const FOURTH: &str = "1ce2ff3";
 const ACCOUNTS: i64 = 60;
+const QUERIES_3: &str = include_str!("../../formats/queries3.sql");
+const QUERIES_4: &str = include_str!("../../formats/queries4.sql");
 /// Statements whose result a released version could not read, with their error before the upgrade is finalized.
 const NEEDS_LEVEL_3: [(&str, &str); 16] = [
     ("CREATE TABLE documents (doc jsonb)", "0A000"),
@@ -144,10 +148,10 @@ async fn use_level_2(grid: &Grid, gateway: usize, name: &str, backups: &Path) {
     grid.admin().must(&format!("dbBackup demo -to {} -incremental", backups.display())).await;
 }
 
-/// Runs the queries of the format 3 fixture through every gateway, and checks that the versions agree.
-async fn assert_gateways_agree(grid: &Grid) {
+/// Runs the queries of a fixture through every gateway, and checks that the versions agree.
+async fn assert_gateways_agree(grid: &Grid, queries: &str) {
     let mut sessions = [1, 2, 3].map(|gateway| grid.session(gateway));
-    for query in include_str!("../../formats/queries3.sql").lines() {
+    for query in queries.lines() {
         let mut answers = Vec::new();
         for session in &mut sessions {
             answers.push(session.rows(query).await.unwrap_or_else(|failure| panic!("{query}: {failure}")));
@@ -155,6 +159,67 @@ async fn assert_gateways_agree(grid: &Grid) {
         assert!(!answers[0].is_empty() && answers.iter().all(|rows| *rows == answers[0]), "{query}: {answers:?}");
     }
     grid.verify().await;
+}
+
+/// Writes through one gateway, and reads that change from a replication slot through another.
+async fn assert_change_is_streamed(grid: &Grid, writer: usize, reader: usize, note: &str) {
+    grid.session(writer).batch(&format!("UPDATE hotel.guest SET note = '{note}' WHERE id = 5")).await.unwrap();
+    let changes = format!("SELECT count(*) FROM pg_logical_slot_get_changes('fixture', NULL, NULL) WHERE data ~ '{note}'");
+    assert_eq!(grid.session(reader).number(&changes).await.unwrap(), 1, "{note}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn a_grid_at_level_4_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
+    let (released, backups) = (Released::unpack(FOURTH), tempfile::tempdir().unwrap());
+    let (old, backups) = (released.server(), backups.path());
+    let config = "leaders_follow_load = false".to_owned();
+    let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
+    grid.session(1).batch(ALL_KINDS).await.unwrap();
+    let (before, gateways) = (contents(&grid).await, grid.gateways());
+    Bank::create(&gateways, ACCOUNTS).await.unwrap();
+    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 18);
+
+    // This version writes the definitions, and the released one uses them.
+    change_program(&mut grid, 1, None).await;
+    let mut session = grid.session(1);
+    for statement in include_str!("../../formats/format4.sql").split_terminator(";\n") {
+        session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
+    }
+    drop(session);
+    write_format_4(&mut grid.session(2)).await;
+    assert_change_is_streamed(&grid, 1, 2, "to the release").await;
+    assert_change_is_streamed(&grid, 2, 1, "from the release").await;
+    use_level_2(&grid, 1, "mixed", backups).await;
+    assert_gateways_agree(&grid, QUERIES_4).await;
+    for number in [2, 3] {
+        change_program(&mut grid, number, None).await;
+    }
+    await_finalizable(&grid, 4).await;
+    use_level_2(&grid, 2, "upgraded", backups).await;
+    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+
+    // The released version reads what this one wrote, as a gateway, a leader and the active manager.
+    change_program(&mut grid, 3, Some(&old)).await;
+    assert_not_finalizable(&grid, 4).await;
+    grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
+    use_level_2(&grid, 3, "back", backups).await;
+    assert_change_is_streamed(&grid, 2, 3, "after the downgrade").await;
+    grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
+    bank.progress(50).await;
+
+    change_program(&mut grid, 3, None).await;
+    finalize(&mut grid).await;
+    assert_third_refuses(&mut grid, &old).await;
+    grid.instance(3).set_program(None);
+    grid.restart(3);
+    grid.settled().await;
+    grid.leaders_spread().await;
+    assert_change_is_streamed(&grid, 3, 1, "after finalizing").await;
+    assert_gateways_agree(&grid, QUERIES_4).await;
+    assert_eq!(contents(&grid).await, before);
+    bank.finish().await.unwrap();
+    grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,7 +247,7 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
     drop(session);
     grid.session(2).batch("CALL shop.sell(3)").await.unwrap();
     use_level_2(&grid, 1, "mixed", backups).await;
-    assert_gateways_agree(&grid).await;
+    assert_gateways_agree(&grid, QUERIES_3).await;
     for number in [2, 3] {
         change_program(&mut grid, number, None).await;
     }
@@ -204,7 +269,7 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
     grid.restart(3);
     grid.settled().await;
     grid.leaders_spread().await;
-    assert_gateways_agree(&grid).await;
+    assert_gateways_agree(&grid, QUERIES_3).await;
     assert_eq!(contents(&grid).await, before);
     bank.finish().await.unwrap();
     grid.finish().await;

@@ -13,7 +13,7 @@ use super::registry::definition::Definition;
 
 /// Every declaration, with its feature level.
 pub(super) fn all() -> impl Iterator<Item = (u32, &'static Definition)> {
-    let levels = [(2, LEVEL_2), (3, LEVEL_3), (4, LEVEL_4)].into_iter();
+    let levels = [(2, LEVEL_2), (3, LEVEL_3), (4, LEVEL_4), (5, LEVEL_5)].into_iter();
     levels.flat_map(|(level, lists)| lists.iter().copied().flatten().map(move |definition| (level, definition)))
 }
 
@@ -76,3 +76,18 @@ const LEVEL_4: &[&[Definition]] = &[
     super::vectors::DENSE_HALFVEC,
     super::vectors::OTHERS,
 ];
+
+/// The open level.
+const LEVEL_5: &[&[Definition]] = &[];
+
+#[cfg(test)]
+mod tests {
+    use quorate_sql_types::corrections::Semantics;
+
+    /// A grid's level is compared as `Semantics`, which cannot tell the levels above `Semantics::CURRENT` apart.
+    #[test]
+    fn no_declaration_is_newer_than_the_current_semantics() {
+        let newest = super::all().map(|(level, _)| level).max().unwrap();
+        assert!(newest <= Semantics::CURRENT.level(), "raise Semantics::CURRENT to {newest}");
+    }
+}

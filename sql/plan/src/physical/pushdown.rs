@@ -107,7 +107,7 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_
         }
     }
     let places = Vec::from_iter((0..used.len()).filter(|place| used[*place]));
-    let top_n = replicas == Semantics::CURRENT
+    let top_n = replicas >= Semantics::of_level(4)
         && pushed == all.len()
         && (plan.grouping.is_none() && !plan.distinct && !plan.order_by.is_empty())
         && !(access.ordered || access.reverse || places.is_empty())

@@ -4,7 +4,7 @@
 //! buffer holds less than one chunk.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use quorate_levels::NEWEST_LEVEL;
+use quorate_levels::Feature;
 
 use super::{CHUNK_BYTES, Entry, FORMAT, RecordId, RecordKey, chunk_key, history_key, place_of};
 use crate::catalog::{Catalog, oids};
@@ -123,7 +123,8 @@ fn changed_objects<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item
 /// The initial schema gets a descriptor even if it has no row.
 fn descriptor(catalog: &Catalog, id: u32) -> Option<Bytes> {
     let description = catalog.description(id).or_else(|| Some(catalog.object(id)?.description()))?;
-    Some(description.encode(NEWEST_LEVEL).into())
+    // Every version that has logical replication may have to read it.
+    Some(description.encode(Feature::LogicalReplication.level()).into())
 }
 
 fn catalog_entry(old: &Catalog, new: &Catalog, version: Option<u64>) -> Option<Entry> {
