@@ -120,7 +120,7 @@ pub(super) async fn write_format_4(session: &mut Session) {
         "DELETE FROM hotel.bill WHERE id = 11",
         "UPDATE hotel.staff SET name = upper(name)",
         "UPDATE hotel.guest SET years = 50 WHERE id = 7",
-        "ALTER TABLE hotel.room DROP CONSTRAINT has_name",
+        "SET LOCAL quorate.postgres_version = 18; ALTER TABLE hotel.room DROP CONSTRAINT has_name",
     ] {
         session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
     }
