@@ -10,10 +10,14 @@
 
 mod apply;
 mod batch;
+mod comparison;
 mod cutover;
+mod pause;
 mod publisher;
 mod reverse;
+mod schema;
 mod state;
+mod stream;
 
 use quorate_shell::wire::Target;
 
@@ -90,7 +94,7 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
         )));
     }
     if !has_copy {
-        let has_finished = databases.contains(&name) && cutover::finish_if_renamed(from, staging).await?;
+        let has_finished = databases.contains(&name) && cutover::finish_if_renamed(args, from, staging).await?;
         if goes_back && databases.contains(&name) {
             return reverse::run(args, from, staging).await.map(|()| 0);
         } else if has_finished {

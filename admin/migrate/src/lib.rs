@@ -113,6 +113,20 @@ enum Error {
     Connection { side: &'static str, failure: Failure },
     #[error("{side}: {}", describe(report))]
     Statement { side: &'static str, report: Report },
+    /// The source has changed since the pause, and the copy already has its final name.
+    #[error(
+        "{change}. The grid's database {database:?} has its final name, but may lack changes of the source. Stop the \
+         source's writers. If nothing has been written to the grid, run ALTER DATABASE {database:?} RENAME TO \
+         {following:?} there, and then --cutover again. Otherwise copy the changes by hand, and run --abort, which \
+         keeps that database"
+    )]
+    ChangedAfterCutover { change: String, database: String, following: String },
+    /// The grid has changed since the pause, or that is unknown, and PostgreSQL's database is already open.
+    #[error(
+        "{0}. PostgreSQL's database is open, but may lack changes of the grid's. Stop the grid's writers, copy their \
+         changes by hand, and run --reverse --abort"
+    )]
+    ChangedAfterCutback(String),
     #[error("another run has taken over this migration")]
     TakenOver,
     #[error("{object}: {cause}")]

@@ -66,6 +66,17 @@ impl Session {
         }
     }
 
+    /// Runs a query with `N` columns that can safely run twice.
+    pub(crate) async fn rows_with_retries<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>, Error> {
+        let mut backoff = Backoff::default();
+        loop {
+            match self.rows(sql).await {
+                Ok(rows) => return Ok(rows),
+                Err(error) => backoff.pause(error).await?,
+            }
+        }
+    }
+
     /// Runs a statement of a dump, and returns when its effect is complete.
     ///
     /// A dump names every object, and nobody else uses the database. So an object that exists after an attempt with an

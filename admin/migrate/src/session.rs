@@ -5,13 +5,14 @@ use quorate_shell::wire::{Connection, Event, Failure, Server, Target};
 
 use crate::Error;
 
-/// The first ones fix the text of values, and the others are those that a dump expects.
+/// The first ones fix the text of values, and the others are those that a dump expects. JIT compilation would add
+/// seconds to the catalog queries in a cutover's pause.
 const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET IntervalStyle = postgres; \
     SET bytea_output = hex; SET extra_float_digits = 3; SET standard_conforming_strings = on; \
     SET check_function_bodies = off; SET row_security = off; SET client_min_messages = warning; \
     SELECT pg_catalog.set_config('search_path', '', false); \
     SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings WHERE name IN ('statement_timeout', \
-    'lock_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout', 'idle_session_timeout')";
+    'lock_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout', 'idle_session_timeout', 'jit')";
 
 const COPY_MESSAGE_BYTES: usize = 1 << 18;
 

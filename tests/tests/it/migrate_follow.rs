@@ -1,5 +1,8 @@
 //! `quorate migrate --follow` moves a database that stays in use, and never loses a change silently.
 
+mod losses;
+pub(crate) mod stepped;
+
 use std::process::Stdio;
 
 use anyhow::ensure;
@@ -8,7 +11,7 @@ use quorate_tests::postgres::Postgres;
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 
 use crate::migrate::{expect_run, migrate, session};
 
@@ -52,12 +55,12 @@ async fn servers() -> (Postgres, Grid) {
 
 /// Starts a follower, and returns once it applies changes.
 async fn follow(source: &Postgres, grid: &Grid) -> Child {
-    start(source, grid, &["--follow"], "Applying the source's changes").await
+    start(migrate(source, grid).arg("--follow"), "Applying the source's changes").await
 }
 
 /// Starts a run, and returns once it has printed `wanted`.
-async fn start(source: &Postgres, grid: &Grid, options: &[&str], wanted: &str) -> Child {
-    let mut child = migrate(source, grid).args(options).stdout(Stdio::piped()).spawn().unwrap();
+async fn start(command: &mut Command, wanted: &str) -> Child {
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let (mut lines, mut text) = (BufReader::new(child.stdout.take().unwrap()).lines(), String::new());
     while !text.contains(wanted) {
         let line = tokio::time::timeout(4 * SETTLE, lines.next_line()).await.unwrap().unwrap();
@@ -174,7 +177,7 @@ async fn no_commit_is_lost_on_the_way_back_under_load() {
     expect_run(migrate(&source, &grid).arg("--reverse"), 1, &["has not been cut over"]).await;
     follow(&source, &grid).await.kill().await.unwrap();
     old.batch(CHANGES[0]).await.unwrap();
-    let mut first = start(&source, &grid, &["--cutover", "--reverse"], APPLYING).await;
+    let mut first = start(migrate(&source, &grid).args(["--cutover", "--reverse"]), APPLYING).await;
 
     let (mut new, mut writer) = (session(&grid, "moved"), session(&grid, "moved"));
     let load = tokio::spawn(async move {
@@ -192,7 +195,7 @@ async fn no_commit_is_lost_on_the_way_back_under_load() {
     for change in [CHANGES[4], CHANGES[5], "UPDATE account SET rank = 23 - rank WHERE id IN (11, 12)"] {
         new.batch(change).await.unwrap();
     }
-    let mut second = start(&source, &grid, &["--reverse"], APPLYING).await;
+    let mut second = start(migrate(&source, &grid).arg("--reverse"), APPLYING).await;
     new.batch("INSERT INTO account (balance) VALUES (0), (0)").await.unwrap();
     expect_run(migrate(&source, &grid).arg("--cutback"), 0, &["checksums match", "PostgreSQL's database is open"])
         .await;

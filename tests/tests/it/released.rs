@@ -3,6 +3,7 @@
 //! Every test here needs the released binaries (`QUORATE_RELEASED`). The tests in `formats` need none.
 
 mod corrections;
+mod migration;
 
 use std::path::Path;
 
@@ -164,7 +165,8 @@ async fn assert_gateways_agree(grid: &Grid, queries: &str) {
 /// Writes through one gateway, and reads that change from a replication slot through another.
 async fn assert_change_is_streamed(grid: &Grid, writer: usize, reader: usize, note: &str) {
     grid.session(writer).batch(&format!("UPDATE hotel.guest SET note = '{note}' WHERE id = 5")).await.unwrap();
-    let changes = format!("SELECT count(*) FROM pg_logical_slot_get_changes('fixture', NULL, NULL) WHERE data ~ '{note}'");
+    let changes =
+        format!("SELECT count(*) FROM pg_logical_slot_get_changes('fixture', NULL, NULL) WHERE data ~ '{note}'");
     assert_eq!(grid.session(reader).number(&changes).await.unwrap(), 1, "{note}");
 }
 

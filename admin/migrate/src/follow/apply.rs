@@ -8,26 +8,23 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_replication::pgoutput::{Message, Relation};
-use quorate_replication::stream::{Downstream, Status};
+use quorate_replication::stream::Downstream;
 use quorate_replication::{Lsn, Malformed};
 
 use super::Migration;
 use super::batch::Batch;
-use super::publisher::{self, Publisher};
+use super::publisher::Publisher;
 use super::state::{self, State};
-use crate::session::{Session, identifier, literal};
+use super::stream::Changes;
+use crate::session::{Session, identifier};
 use crate::{Error, counted, say};
 
 /// Changes are written once their messages have this size.
 const BATCH_BYTES: usize = 2 << 20;
 /// Source transactions are collected for this long before they are committed together.
 const BATCH_TIME: Duration = Duration::from_millis(200);
-/// The time without a message after which the source is asked for its position.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// WAL without changes to apply is confirmed at this interval, and the lag is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// The source does not answer while it decodes a large transaction of other tables.
-const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// The time for which a failure is retried if nothing is applied meanwhile.
 const OUTAGE_MAX: Duration = Duration::from_secs(900);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -49,11 +46,9 @@ pub(super) struct Applier<'a> {
 
 /// The connections of one attempt, and the changes that it has not committed.
 struct Stream {
-    changes: Session,
+    changes: Changes,
     publisher: Publisher,
     target: Session,
-    /// A message that lies beyond the last stop.
-    held: Option<Downstream>,
     batches: BTreeMap<u32, Batch>,
     batch_bytes: usize,
     is_in_source_transaction: bool,
@@ -81,6 +76,11 @@ impl<'a> Applier<'a> {
 
     /// Applies changes, and retries after temporary failures. If it is dropped midway, the next call reconnects.
     pub(super) async fn run(&mut self, stop: Stop) -> Result<(), Error> {
+        self.stream = Some(self.run_stream(stop).await?);
+        Ok(())
+    }
+
+    async fn run_stream(&mut self, stop: Stop) -> Result<Stream, Error> {
         let (mut failing_since, mut shown) = (None, String::new());
         loop {
             let connected = match self.stream.take() {
@@ -91,8 +91,7 @@ impl<'a> Applier<'a> {
                 Ok(mut stream) => {
                     let start = stream.committed;
                     let Err(error) = stream.run(stop, self.state, &self.run).await else {
-                        self.stream = Some(stream);
-                        return Ok(());
+                        return Ok(stream);
                     };
                     failing_since = failing_since.filter(|_| stream.committed == start);
                     error
@@ -110,10 +109,11 @@ impl<'a> Applier<'a> {
         }
     }
 
-    pub(super) async fn close(self) {
-        if let Some(stream) = self.stream {
-            tokio::join!(stream.changes.close(), stream.publisher.close(), stream.target.close());
-        }
+    /// Applies the last changes, and leaves the target. Returns the stream, which stands at `stop`.
+    pub(super) async fn finish(mut self, stop: Lsn) -> Result<Changes, Error> {
+        let stream = self.run_stream(Stop::At(stop)).await?;
+        tokio::join!(stream.publisher.close(), stream.target.close());
+        Ok(stream.changes)
     }
 
     async fn connect(&self) -> Result<Stream, Error> {
@@ -124,16 +124,11 @@ impl<'a> Applier<'a> {
             .await?;
         let position = state::position(&mut target, &self.run).await?;
         let mut publisher = Publisher::open(from, side, self.state.slot.clone()).await?;
-        publisher.free_slot().await?;
-        publisher.require_changes_from(position).await?;
-        let (mut changes, slot) = (publisher::open_replication(from, side).await?, identifier(&self.state.slot));
-        let options = format!("proto_version '1', publication_names {}", literal(&slot));
-        changes.send(&format!("START_REPLICATION SLOT {slot} LOGICAL {position} ({options})")).await?;
+        let changes = Changes::open((from, side), &mut publisher, position).await?;
         Ok(Stream {
             changes,
             publisher,
             target,
-            held: None,
             batches: BTreeMap::new(),
             batch_bytes: 0,
             is_in_source_transaction: false,
@@ -147,15 +142,8 @@ impl<'a> Applier<'a> {
 }
 
 impl Stream {
-    async fn send_status(&mut self, wants_reply: bool) -> Result<(), Error> {
-        let position = self.committed;
-        let status = Status { written: position, flushed: position, applied: position, wants_reply };
-        self.changes.send_copy_data(&status.encode()).await
-    }
-
     async fn run(&mut self, stop: Stop, state: &State, run: &str) -> Result<(), Error> {
         let is_beyond = |position| matches!(stop, Stop::At(stop) if position >= stop);
-        let mut heard = Instant::now();
         loop {
             if !self.is_in_source_transaction {
                 if is_beyond(self.received) {
@@ -169,40 +157,23 @@ impl Stream {
                     self.report().await?;
                 }
             }
-            match self.next().await? {
-                Some(Downstream::Keepalive { sent, .. }) => {
-                    if !self.is_in_source_transaction {
-                        self.received = self.received.max(sent);
-                    }
-                    heard = Instant::now();
+            match self.changes.next().await? {
+                Some(Downstream::Keepalive { sent, .. }) if !self.is_in_source_transaction => {
+                    self.received = self.received.max(sent);
                 }
                 Some(Downstream::Data(position, data)) => match Message::decode(data.clone())? {
                     Message::Begin { commit, .. } if is_beyond(commit) => {
-                        self.held = Some(Downstream::Data(position, data));
+                        self.changes.put_back(Downstream::Data(position, data));
                         return self.commit(run).await;
                     }
                     message => {
+                        self.batch_bytes += data.len();
                         self.apply(message, state).await?;
-                        heard = Instant::now();
                     }
                 },
-                None if heard.elapsed() > SILENCE_MAX => {
-                    return Err(self.changes.broken("the replication stream is silent"));
-                }
-                None => self.send_status(true).await?,
+                Some(Downstream::Keepalive { .. }) | None => {}
             }
         }
-    }
-
-    /// `None` if no message comes for a moment.
-    async fn next(&mut self) -> Result<Option<Downstream>, Error> {
-        if let Some(message) = self.held.take() {
-            return Ok(Some(message));
-        }
-        let Ok(data) = tokio::time::timeout(POLL_INTERVAL, self.changes.next_copy_row()).await else { return Ok(None) };
-        let data = data?.ok_or_else(|| self.changes.broken("the replication stream has ended"))?;
-        self.batch_bytes += data.len();
-        Ok(Some(Downstream::decode(data)?))
     }
 
     async fn apply(&mut self, message: Message, state: &State) -> Result<(), Error> {
@@ -280,7 +251,7 @@ impl Stream {
         self.flush().await?;
         self.target.query("COMMIT").await?;
         (self.began, self.committed) = (None, self.received);
-        self.send_status(false).await
+        self.changes.confirm(self.committed).await
     }
 
     async fn report(&mut self) -> Result<(), Error> {

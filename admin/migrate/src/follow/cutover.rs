@@ -1,12 +1,13 @@
 //! `--cutover`: verifies the copy while the source is in use, and then pauses its writers for the last changes.
 //!
 //! ```text
-//! source:  in use ................................................ | closed ..............................
-//! copy:    apply to a snapshot, compare, refresh views, catch up   | apply the rest, set sequences, rename
+//! source:  in use .............................................. | closed ..........................................
+//! copy:    apply to a snapshot, compare, refresh views, catch up | apply the rest, set sequences, rename, last check
 //! ```
 //!
-//! Nothing in the pause depends on the number of rows. Invariants: the source is closed before the copy gets its name,
-//! and it is reopened only if the copy certainly has not. The statements that reopen it are recorded and printed first.
+//! The pause reads the rows only of tables that were altered during the run. Invariants: the source is closed before
+//! the copy gets its name, and it is reopened only if the copy certainly has not. The statements that reopen it are
+//! recorded and printed first.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,19 +16,21 @@ use quorate_shell::wire::Target;
 
 use super::Migration;
 use super::apply::{Applier, Stop};
+use super::comparison::{Comparison, Versions};
+use super::pause::{self, Closed, PAUSE_MAX, Verified, within_pause};
 use super::publisher::{self, Publisher};
 use super::reverse::{self, WayBack};
+use super::schema::{self, Schema};
 use super::state::{self, State};
+use super::stream::Changes;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
 use crate::source::{SIDE, Sequence, read_sequences, set_sequences};
 use crate::staging::Staging;
-use crate::{Error, dump, interruptible, rows, say};
+use crate::{Args, Error, dump, interruptible, say};
 
 /// The pause begins once a round of catching up takes no longer than this.
 const LAG_MAX: Duration = Duration::from_secs(2);
-/// The source is reopened if the last changes take longer.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// `guard` holds the migration's lock. It stays free to reopen the source, when no new session could connect.
 pub(super) async fn run(
@@ -37,8 +40,8 @@ pub(super) async fn run(
     mut guard: Publisher,
 ) -> Result<(), Error> {
     let Migration { from, staging, database, .. } = migration;
-    let (table_count, row_count) = interruptible(verify(migration, state, &mut applier)).await?;
-    say(&format!("Tables: {table_count}. Rows: {row_count}. All counts and checksums match."));
+    let options = &state.options(migration.args);
+    let comparison = interruptible(verify(migration, state, &mut applier)).await?;
 
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     let mut target = staging.connect_to_write(database).await?;
@@ -47,27 +50,34 @@ pub(super) async fn run(
         true => Some(interruptible(WayBack::prepare(migration, state, &reopening)).await?),
         false => None,
     };
-    let sequences = interruptible(prepare(migration, state, &mut applier, &mut publisher, &mut target)).await?;
+    let (schema, sequences) =
+        interruptible(prepare(migration, state, &mut applier, &mut publisher, &mut target)).await?;
+    Versions::read(state, &mut publisher).await?.require_published_since(&comparison.versions)?;
     // This also shows that the session is alive, and so still has the lock.
     guard.require_endable_sessions().await?;
+    let had_superusers = pause::warn_of_superusers(&mut guard).await?;
     say(&format!(
-        "Closing the source database and ending its sessions. If this command is killed before it ends, you can reopen \
-         the source from another database with: {reopening}"
+        "Closing the source database and ending its sessions. If this command is killed, run it again. To give up \
+         instead, first check that the grid has no database {:?}, and only then reopen the source from another \
+         database with: {reopening}",
+        staging.target().database
     ));
     state::set_reopening(&mut target, &reopening).await?;
     let began = Instant::now();
-    let last_changes = async {
-        publisher.close_database().await?;
-        applier.run(Stop::At(publisher.mark().await?)).await?;
-        state.require_same_tables(&mut publisher.session).await?;
-        copy_sequences(state, &sequences, &mut publisher, &mut target).await?;
-        match &mut way_back {
-            Some(way_back) => way_back.record(&mut publisher.session).await,
-            None => Ok(()),
+    let applied = within_pause(async {
+        let verified = Verified { state, options, comparison, schema };
+        let mut closed = verified.close(applier, &mut publisher, &mut target).await?;
+        if let Some(checksum) = &closed.checksum {
+            state::set_pause_checksum(&mut target, checksum).await?;
         }
-    };
-    let applied = within_pause(last_changes).await;
-    tokio::join!(applier.close(), target.close());
+        copy_sequences(state, &sequences, &mut publisher, &mut target).await?;
+        if let Some(way_back) = &mut way_back {
+            way_back.record(&mut publisher.session).await?;
+        }
+        closed.require_no_write(&mut publisher).await.map(|()| closed)
+    });
+    let applied = applied.await;
+    target.close().await;
     if let Some(way_back) = way_back {
         way_back.close().await;
     }
@@ -77,31 +87,41 @@ pub(super) async fn run(
     }
     publisher.close().await;
     let renamed = match applied {
-        Ok(()) => rename(migration, began + PAUSE_MAX, &reopening).await?,
+        Ok(closed) => rename(migration, began + PAUSE_MAX, &reopening).await?.map(|()| closed),
         Err(error) => Err(error),
     };
-    if let Err(error) = renamed {
-        if guard.session.query(&reopening).await.is_err() {
-            let reopened = async { publisher::open_any(from).await?.query(&reopening).await };
-            reopened.await.map_err(|_| still_closed(&error, &reopening))?;
-        }
-        say("The cutover has failed. The source is open again, and still has all data.");
-        // What is left of the way back is removed by the next run too.
-        drop(reverse::remove_unused(migration, &mut guard).await);
-        // If the record stays, the next run reopens the source once more, which does no harm.
-        if let Ok(mut target) = staging.connect_to_write(database).await {
-            drop(state::set_reopening(&mut target, "").await);
-        }
-        return Err(error);
-    }
+    let closed = match renamed {
+        Ok(closed) => closed,
+        Err(error) => return Err(reopen_after(error, migration, guard, &reopening).await),
+    };
     say(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
-    finish(guard, staging).await
+    let change = interruptible(closed.find_change(&mut guard, had_superusers)).await.map_err(unverified)?;
+    finish(guard, staging, change).await
 }
 
-/// Ends the work of a pause at Ctrl-C, or after [`PAUSE_MAX`].
-pub(super) async fn within_pause(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    let too_long = |_| Error::Invalid(format!("the last changes were not applied within {PAUSE_MAX:?}"));
-    interruptible(async { tokio::time::timeout(PAUSE_MAX, work).await.map_err(too_long)? }).await
+/// Reopens the source after a failure in the pause, and returns the error to report.
+async fn reopen_after(error: Error, migration: &Migration<'_>, mut guard: Publisher, reopening: &str) -> Error {
+    if guard.session.query(reopening).await.is_err() {
+        let reopened = async { publisher::open_any(migration.from).await?.query(reopening).await };
+        if reopened.await.is_err() {
+            return still_closed(&error, reopening);
+        }
+    }
+    say("The cutover has failed. The source is open again, and still has all data.");
+    // What is left of the way back is removed by the next run too.
+    drop(reverse::remove_unused(migration, &mut guard).await);
+    // If the record stays, the next run reopens the source once more, which does no harm.
+    if let Ok(mut target) = migration.staging.connect_to_write(&migration.database).await {
+        drop(state::set_reopening(&mut target, "").await);
+    }
+    error
+}
+
+fn unverified(error: Error) -> Error {
+    Error::Invalid(format!(
+        "{error}. The copy has its final name, but the source was not checked for later changes; leave it closed, and \
+         run --cutover again as a superuser"
+    ))
 }
 
 pub(super) fn still_closed(error: &Error, reopening: &str) -> Error {
@@ -110,47 +130,48 @@ pub(super) fn still_closed(error: &Error, reopening: &str) -> Error {
     ))
 }
 
-/// Brings the copy to a new snapshot of the source, and compares them. Returns the numbers of tables and rows.
-async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<'_>) -> Result<(usize, u64), Error> {
+/// Brings the copy to a new snapshot of the source, and compares them.
+async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<'_>) -> Result<Comparison, Error> {
     let Migration { from, staging, database, .. } = migration;
     say("Comparing the copy with a snapshot of the source, which stays in use. A temporary slot waits for it.");
     // The snapshot holds back the source's vacuum, so it is taken only once the copy is current.
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     catch_up(applier, &mut publisher).await?;
+    let versions = Versions::read(state, &mut publisher).await?;
     let snapshot = publisher::export_snapshot(from, SIDE, None).await?;
     let mut source = crate::open_source(&state.options(migration.args), from, Some(&snapshot.name)).await?;
     snapshot.session.close().await;
     state.require_same_tables(&mut source.session).await?;
     applier.run(Stop::At(snapshot.position)).await?;
-    let (mut target, mut counts) = (staging.connect_to_write(database).await?, (0, 0));
-    for table in source.tables.iter().filter(|table| state.is_copied(&table.oid)) {
-        let rows = rows::verify(table, &mut source.session, &mut target).await;
-        counts = (counts.0 + 1, counts.1 + rows.map_err(|error| error.about(&format!("table {}", table.name)))?);
-    }
+    let mut target = staging.connect_to_write(database).await?;
+    let comparison = Comparison::run(versions, source.tables, &mut source.session, &mut target).await?;
     source.session.close().await;
     for refresh in state.refreshes() {
         target.define(&refresh, false).await?;
     }
     tokio::join!(target.close(), publisher.close());
-    Ok(counts)
+    Ok(comparison)
 }
 
-/// Does all that can be done before the pause. Returns the positions that the copy's sequences have.
+/// Does all that can be done before the pause. Returns the source's schema, and the positions of the copy's sequences.
 async fn prepare(
     migration: &Migration<'_>,
     state: &State,
     applier: &mut Applier<'_>,
     publisher: &mut Publisher,
     target: &mut Session,
-) -> Result<BTreeSet<Sequence>, Error> {
+) -> Result<(Schema, BTreeSet<Sequence>), Error> {
     let sequences = copy_sequences(state, &BTreeSet::new(), publisher, target).await?;
     catch_up(applier, publisher).await?;
     let args = state.options(migration.args);
+    // Read before the dump, so that every change is either in the dump or a difference in the pause.
+    let schema = Schema::read(&mut publisher.session, &args).await?;
     let source = crate::open_source(&args, migration.from, None).await?;
     state.require_same_schema(&dump::read(&args, migration.from, &source).await?)?;
     source.session.close().await;
+    schema::warn_of_roles(&mut publisher.session, target, &args).await?;
     migration.staging.prepare(false).await?;
-    catch_up(applier, publisher).await.map(|()| sequences)
+    catch_up(applier, publisher).await.map(|()| (schema, sequences))
 }
 
 pub(super) async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publisher) -> Result<(), Error> {
@@ -200,31 +221,67 @@ async fn rename(migration: &Migration<'_>, deadline: Instant, reopening: &str) -
     }
 }
 
-/// Removes what the migration has left on both servers, after the copy has got its name.
-async fn finish(mut publisher: Publisher, staging: &Staging) -> Result<(), Error> {
-    let name = &staging.target().database;
-    say(&format!("Database {name} is ready. Point your applications to the grid; the source stays closed."));
+/// Reports the outcome after the copy has got its name. A `change` of the source since the pause keeps the slot.
+async fn finish(publisher: Publisher, staging: &Staging, change: Option<String>) -> Result<(), Error> {
+    let database = staging.target().database.clone();
+    if let Some(change) = change {
+        return Err(Error::ChangedAfterCutover { change, database, following: staging.following_name() });
+    }
+    say(&format!("Database {database} is ready. Point your applications to the grid; the source stays closed."));
+    clean_up(publisher, staging).await
+}
+
+/// Removes what the migration has left on both servers.
+async fn clean_up(mut publisher: Publisher, staging: &Staging) -> Result<(), Error> {
     say(&format!("Removing the replication slot and the publication {} from the source", publisher.slot));
     publisher.remove().await?;
     publisher.close().await;
-    let mut target = staging.connect_to_write(name).await?;
+    let mut target = staging.connect_to_write(&staging.target().database).await?;
     State::erase(&mut target).await?;
     target.close().await;
     Ok(())
 }
 
-/// Completes a cutover that was killed after the rename. Returns false if the database is not from such a one.
-pub(super) async fn finish_if_renamed(from: &Target, staging: &Staging) -> Result<bool, Error> {
-    let mut target = staging.connect_to_write(&staging.target().database).await?;
-    let state = if State::exists(&mut target).await? { Some(State::load(&mut target).await?) } else { None };
-    target.close().await;
-    let Some(state) = state else { return Ok(false) };
-    say("An earlier run has already cut over.");
+/// Completes a cutover that was killed or has failed after the rename. Returns false if the database is not from such
+/// a one.
+pub(super) async fn finish_if_renamed(args: &Args, from: &Target, staging: &Staging) -> Result<bool, Error> {
+    let name = &staging.target().database;
+    let mut target = staging.connect_to_write(name).await?;
+    if !State::exists(&mut target).await? {
+        target.close().await;
+        return Ok(false);
+    }
+    let state = &State::load(&mut target).await?;
+    say("An earlier run has already given the copy its name. Checking that the source has not changed since.");
     // The closed source refuses all but superusers. The caller then prints how to drop the slot.
     let connected = Publisher::connect(from, state.slot.clone()).await;
-    let mut publisher = connected.map_err(|error| error.about("to clean up, connect to the source as a superuser"))?;
+    let mut publisher = connected.map_err(|error| error.about("to finish, connect to the source as a superuser"))?;
     state.require_source(&mut publisher).await?;
-    finish(publisher, staging).await.map(|()| true)
+    publisher.lock().await?;
+    let run = state::take_over(&mut target).await?;
+    let position = state::position(&mut target, &run).await?;
+    target.close().await;
+    let change = interruptible(async {
+        // A run drops the slot only after its own last check.
+        if !publisher.has_slot().await? {
+            return pause::find_reopening(&mut publisher).await;
+        }
+        let changes = match Changes::open((from, SIDE), &mut publisher, position).await {
+            Err(Error::Diverged(cause)) => return Ok(Some(cause)),
+            opened => opened?,
+        };
+        let closed = Closed { state, options: &state.options(args), changes, checksum: state.pause_checksum() };
+        closed.find_change(&mut publisher, false).await
+    });
+    let (change, gives_up) = (change.await, args.abort && !args.reverse);
+    let reason = match change {
+        Ok(Some(change)) if gives_up => change,
+        // Such as a stream whose publication was dropped.
+        Err(error @ Error::Statement { .. }) if gives_up => error.to_string(),
+        change => return finish(publisher, staging, change.map_err(unverified)?).await.map(|()| true),
+    };
+    say(&format!("Warning: {reason}. The grid's database {name} is kept, and may lack changes of the source."));
+    clean_up(publisher, staging).await.map(|()| true)
 }
 
 /// Reopens the source if a killed cutover may have closed it. The caller holds the migration's lock.

@@ -245,6 +245,11 @@ impl Publisher {
         self.session.query(&format!("DROP PUBLICATION IF EXISTS {}", identifier(&self.slot))).await.map(drop)
     }
 
+    pub(super) async fn has_slot(&mut self) -> Result<bool, Error> {
+        let query = format!("SELECT count(*) FROM pg_replication_slots WHERE slot_name = {}", literal(&self.slot));
+        Ok(self.session.value_with_retries(&query).await? != "0")
+    }
+
     /// Fails unless the slot still has all changes from `position` on. The server would skip a gap without a word.
     pub(super) async fn require_changes_from(&mut self, position: Lsn) -> Result<(), Error> {
         let query = format!(
@@ -313,6 +318,34 @@ impl Publisher {
             "your role may not end the source's sessions with the process ids {sessions}; end them, or connect as a \
              superuser"
         )))
+    }
+
+    /// The names of the superusers as which other programs are connected, as one text.
+    pub(super) async fn connected_superusers(&mut self) -> Result<String, Error> {
+        let query = "SELECT string_agg(DISTINCT rolname::text, ', ')
+            FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
+            WHERE datname = current_database() AND rolsuper
+                AND application_name <> current_setting('application_name')";
+        self.session.value_with_retries(query).await
+    }
+
+    /// The OIDs of the tables in which open transactions have written.
+    pub(super) async fn tables_being_written(&mut self) -> Result<Vec<String>, Error> {
+        // A statement that is refused as read-only takes the table's lock too, but gets no transaction id. The locks of
+        // a prepared transaction have no process.
+        let query = "SELECT relation FROM pg_locks
+            WHERE locktype = 'relation' AND mode = 'RowExclusiveLock' AND granted
+                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+                AND (pid IS NULL OR pid IN (SELECT pid FROM pg_locks WHERE locktype = 'transactionid' AND granted))";
+        Ok(self.session.rows_with_retries::<1>(query).await?.concat())
+    }
+
+    /// Whether the database is as [`Publisher::close_database`] leaves it.
+    pub(super) async fn is_closed(&mut self) -> Result<bool, Error> {
+        let query = "SELECT datconnlimit = 0 AND EXISTS (SELECT FROM pg_db_role_setting
+                WHERE setdatabase = d.oid AND setrole = 0 AND 'default_transaction_read_only=on' = ANY (setconfig))
+            FROM pg_database d WHERE datname = current_database()";
+        Ok(self.session.value_with_retries(query).await? == "t")
     }
 
     /// Closes the database to all but superusers, makes their sessions read-only, and ends those of other programs.

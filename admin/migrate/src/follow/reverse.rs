@@ -11,15 +11,18 @@ use std::time::Instant;
 use quorate_shell::wire::Target;
 
 use super::apply::{Applier, Stop};
-use super::cutover::{self, catch_up, copy_sequences, still_closed, within_pause};
+use super::comparison::{Comparison, Versions};
+use super::cutover::{self, catch_up, copy_sequences, still_closed};
+use super::pause::{self, Verified, within_pause};
 use super::publisher::{self, Publisher};
+use super::schema::{self, Schema};
 use super::state::{self, State};
 use super::{Migration, follow};
 use crate::dump::OWN_OBJECT_PREFIX;
 use crate::session::{Session, literal};
 use crate::source::{self, RELATIONS, Source, read_tables};
 use crate::staging::{SIDE, Staging};
-use crate::{Args, Error, interruptible, rows, say};
+use crate::{Args, Error, interruptible, say};
 
 /// The name of the grid's slot and publication.
 fn slot_name() -> String {
@@ -69,12 +72,13 @@ impl WayBack {
         grid.session
             .query(&format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput')", literal(&grid.slot)))
             .await?;
-        Ok(WayBack { state: forward.reversed(&mut grid, reopening).await?, grid })
+        Ok(WayBack { state: forward.reversed(migration.args, &mut grid, reopening).await?, grid })
     }
 
     /// Stores the record in PostgreSQL, whose last change the grid has committed.
     pub(super) async fn record(&mut self, source: &mut Session) -> Result<(), Error> {
-        source.query("SET synchronous_commit = on").await?;
+        // An event trigger could write rows, which the grid would lack.
+        source.query("SET synchronous_commit = on; SET session_replication_role = replica").await?;
         self.state.store(source, self.grid.mark().await?).await
     }
 
@@ -105,6 +109,7 @@ pub(super) async fn run(args: &Args, from: &Target, staging: &Staging) -> Result
         Err(Error::Diverged(cause)) => Err(Error::Invalid(format!(
             "{cause}. PostgreSQL can no longer follow the grid; give up with --reverse --abort"
         ))),
+        Err(error @ Error::ChangedAfterCutback(_)) => Err(error),
         Err(error) => {
             say(
                 "A replication slot of this migration may retain changes in the grid. Go on with --reverse or --cutback, \
@@ -147,29 +152,30 @@ async fn run_command(migration: &Migration<'_>) -> Result<(), Error> {
     follow(applier).await
 }
 
-/// Brings PostgreSQL to a new snapshot of the grid, and compares them. Returns the numbers of tables and rows.
+/// Brings PostgreSQL to a new snapshot of the grid, and compares them.
 async fn verify(
     migration: &Migration<'_>,
     state: &State,
     applier: &mut Applier<'_>,
     grid: &mut Publisher,
     target: &mut Session,
-) -> Result<(usize, u64), Error> {
+) -> Result<Comparison, Error> {
     say("Comparing PostgreSQL with a snapshot of the grid, which stays in use. The grid is the source below.");
     catch_up(applier, grid).await?;
+    let versions = Versions::read(state, grid).await?;
     let snapshot = publisher::export_snapshot(migration.staging.target(), SIDE, None).await?;
     let mut source = Source::join(migration.staging.target(), &snapshot.name).await?;
     snapshot.session.close().await;
     state.require_same_tables(&mut source).await?;
     applier.run(Stop::At(snapshot.position)).await?;
-    let (names, mut counts) = (BTreeSet::from_iter(table_names(&mut source).await?), (0, 0));
-    for mut table in read_tables(target).await?.into_iter().filter(|table| names.contains(&table.name)) {
-        if state.options(migration.args).accept_recomputed {
-            table.generated_columns.clear();
-        }
-        let rows = rows::verify(&table, &mut source, target).await;
-        counts = (counts.0 + 1, counts.1 + rows.map_err(|error| error.about(&format!("table {}", table.name)))?);
+    let options = state.options(migration.args);
+    // A change of the schema is better found before a long comparison.
+    verify_schema(state, &options, &mut grid.session, target).await?;
+    let mut tables = read_tables(target).await?;
+    if options.accept_recomputed {
+        tables.iter_mut().for_each(|table| table.generated_columns.clear());
     }
+    let comparison = Comparison::run(versions, tables, &mut source, target).await?;
     source.close().await;
     // The statements change the settings of their session.
     let mut refresher = connect(migration.from).await?;
@@ -177,7 +183,19 @@ async fn verify(
         refresher.query(&refresh).await?;
     }
     refresher.close().await;
-    catch_up(applier, grid).await.map(|()| counts)
+    catch_up(applier, grid).await.map(|()| comparison)
+}
+
+/// Reads the grid's schema, and fails if PostgreSQL lacks a change to it. Also returns a warning, if there is one.
+async fn verify_schema(
+    state: &State,
+    options: &Args,
+    grid: &mut Session,
+    target: &mut Session,
+) -> Result<(Schema, Option<String>), Error> {
+    let (schema, in_postgres) = tokio::try_join!(Schema::read(grid, options), Schema::read(target, options))?;
+    let warning = schema.require_changes_in(&in_postgres, &state.schema())?;
+    Ok((schema, warning))
 }
 
 /// `guard` holds the migration's lock in the grid.
@@ -189,36 +207,50 @@ async fn cut_back(
     mut target: Session,
 ) -> Result<(), Error> {
     let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
-    let (table_count, row_count) =
-        interruptible(verify(migration, state, &mut applier, &mut grid, &mut target)).await?;
-    say(&format!("Tables: {table_count}. Rows: {row_count}. All counts and checksums match."));
+    let options = &state.options(migration.args);
+    let comparison = interruptible(verify(migration, state, &mut applier, &mut grid, &mut target)).await?;
     let sequences = copy_sequences(state, &BTreeSet::new(), &mut grid, &mut target).await?;
+    let (schema, warning) = verify_schema(state, options, &mut grid.session, &mut target).await?;
+    if let Some(warning) = warning {
+        say(&format!("Warning: {warning}"));
+    }
+    schema::warn_of_roles(&mut target, &mut grid.session, options).await?;
+    Versions::read(state, &mut grid).await?.require_published_since(&comparison.versions)?;
     let reopening = grid.reopening().await?;
+    let had_superusers = pause::warn_of_superusers(&mut guard).await?;
     say(&format!(
-        "Closing the grid's database and ending its sessions. If this command is killed before it ends, run it again, or \
-         reopen that database with: {reopening}"
+        "Closing the grid's database and ending its sessions. If this command is killed, run it again. To give up \
+         instead, first check that PostgreSQL's database is still closed, and only then reopen the grid's with: \
+         {reopening}"
     ));
     state::set_reopening(&mut target, &reopening).await?;
     let began = Instant::now();
     let applied = within_pause(async {
-        grid.close_database().await?;
-        applier.run(Stop::At(grid.mark().await?)).await?;
-        state.require_same_tables(&mut grid.session).await?;
-        copy_sequences(state, &sequences, &mut grid, &mut target).await.map(drop)
+        let verified = Verified { state, options, comparison, schema };
+        let mut closed = verified.close(applier, &mut grid, &mut target).await?;
+        copy_sequences(state, &sequences, &mut grid, &mut target).await?;
+        closed.require_no_write(&mut grid).await.map(|()| closed)
     });
-    if let Err(error) = applied.await {
-        guard.end_session_of(&grid).await.map_err(|_| still_closed(&error, &reopening))?;
-        guard.reopen(&reopening).await.map_err(|_| still_closed(&error, &reopening))?;
-        say("The cutback has failed. The grid's database is open again, and still has all data.");
-        return Err(error);
-    }
-    tokio::join!(applier.close(), grid.close());
+    let closed = match applied.await {
+        Ok(closed) => closed,
+        Err(error) => {
+            guard.end_session_of(&grid).await.map_err(|_| still_closed(&error, &reopening))?;
+            guard.reopen(&reopening).await.map_err(|_| still_closed(&error, &reopening))?;
+            say("The cutback has failed. The grid's database is open again, and still has all data.");
+            return Err(error);
+        }
+    };
+    grid.close().await;
     target.query(&format!("{}; {}", state.target_reopening(), state::ERASE)).await.map_err(|error| {
         Error::Invalid(format!(
             "{error}. The grid's database is closed, and PostgreSQL's may be open. Run --cutback again"
         ))
     })?;
     say(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
+    let change = interruptible(closed.find_change(&mut guard, had_superusers)).await;
+    if let Some(change) = change.unwrap_or_else(|error| Some(format!("the last check has failed: {error}"))) {
+        return Err(Error::ChangedAfterCutback(change));
+    }
     say("PostgreSQL's database is open. Point your applications there; the grid's database stays closed.");
     guard.remove().await?;
     tokio::join!(guard.close(), target.close());

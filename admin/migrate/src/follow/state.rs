@@ -1,7 +1,8 @@
 //! The record of a migration, in the schema `quorate_migrate` of the database that the changes are applied to.
 //!
 //! `progress` has one row. Its position changes in the same transaction as the rows that it describes, and only for the
-//! run that it names, so no change is applied twice and a second follower stops the first. `fact` never changes.
+//! run that it names, so no change is applied twice and a second follower stops the first. `fact` describes the
+//! start of the migration. Only the checksum of a pause is added to it later.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +11,14 @@ use quorate_replication::pgoutput::Relation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::publisher::Publisher;
+use super::schema::Schema;
 use crate::dump::Entry;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan};
-use crate::retry::Backoff;
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Source};
 use crate::{Args, Error};
 
-const NOT_CARRIED: &str = "Logical replication does not carry schema changes";
+pub(super) const NOT_CARRIED: &str = "Logical replication does not carry schema changes";
 pub(super) const ERASE: &str = "DROP SCHEMA IF EXISTS quorate_migrate CASCADE";
 /// The facts in one INSERT.
 const FACTS_AT_ONCE: usize = 500;
@@ -95,7 +96,7 @@ impl State {
     }
 
     /// The facts of the opposite direction, from the `grid`'s complete copy. `reopening` reopens PostgreSQL's database.
-    pub(super) async fn reversed(&self, grid: &mut Publisher, reopening: &str) -> Result<State, Error> {
+    pub(super) async fn reversed(&self, args: &Args, grid: &mut Publisher, reopening: &str) -> Result<State, Error> {
         let mut state = State { slot: grid.slot.clone(), ..State::default() };
         state.add("source", "slot", grid.slot.clone());
         state.add("target", "reopening", reopening.to_owned());
@@ -106,6 +107,9 @@ impl State {
         for [oid, definition] in read_definitions(&mut grid.session).await? {
             state.add("copied", &oid, String::new());
             state.add("definition", &oid, definition);
+        }
+        for (name, sum) in Schema::read(&mut grid.session, &self.options(args)).await?.0 {
+            state.add("schema", &name, sum);
         }
         state.read_keys(&mut grid.session).await.map(|()| state)
     }
@@ -125,6 +129,20 @@ impl State {
     /// In the opposite direction, the statements that reopen PostgreSQL's database.
     pub(super) fn target_reopening(&self) -> &str {
         self.get("target", "reopening").map_or("", String::as_str)
+    }
+
+    /// In the opposite direction, the grid's schema at the cutover. Empty if release 0.4 has made that.
+    pub(super) fn schema(&self) -> Schema {
+        Schema(self.all("schema"))
+    }
+
+    /// The result of [`set_pause_checksum`].
+    pub(super) fn pause_checksum(&self) -> Option<String> {
+        self.get("pause", "checksum").cloned()
+    }
+
+    pub(super) fn table_name<'a>(&'a self, oid: &'a str) -> &'a str {
+        self.get("definition", oid).and_then(|definition| definition.split(' ').next()).unwrap_or(oid)
     }
 
     fn add(&mut self, kind: &str, name: &str, value: String) {
@@ -165,13 +183,7 @@ impl State {
     }
 
     pub(super) async fn load(target: &mut Session) -> Result<State, Error> {
-        let mut backoff = Backoff::default();
-        let rows = loop {
-            match target.rows("SELECT kind, name, value FROM quorate_migrate.fact").await {
-                Ok(rows) => break rows,
-                Err(error) => backoff.pause(error).await?,
-            }
-        };
+        let rows = target.rows_with_retries("SELECT kind, name, value FROM quorate_migrate.fact").await?;
         let facts = rows.into_iter().map(|[kind, name, value]| ((kind, name), value)).collect();
         let state = State { facts, ..State::default() };
         Ok(State { slot: state.get("source", "slot").cloned().unwrap_or_default(), ..state })
@@ -253,7 +265,7 @@ impl State {
     }
 }
 
-fn first_difference<'a>(
+pub(super) fn first_difference<'a>(
     a: &'a BTreeMap<String, String>,
     b: &'a BTreeMap<String, String>,
 ) -> Option<(&'a String, &'a String)> {
@@ -283,6 +295,16 @@ pub(super) async fn advance(target: &mut Session, run: &str, from: Lsn, to: Lsn)
 /// The statements that reopen the source, if a cutover may have closed it; else an empty text.
 pub(super) async fn reopening(target: &mut Session) -> Result<String, Error> {
     target.value_with_retries("SELECT reopen FROM quorate_migrate.progress").await
+}
+
+/// Records the checksum of the closed source's catalog, for a run that has to complete this cutover.
+pub(super) async fn set_pause_checksum(target: &mut Session, checksum: &str) -> Result<(), Error> {
+    let upsert = format!(
+        "INSERT INTO quorate_migrate.fact VALUES ('pause', 'checksum', {})
+        ON CONFLICT (kind, name) DO UPDATE SET value = excluded.value",
+        literal(checksum)
+    );
+    target.define(&upsert, false).await
 }
 
 pub(super) async fn set_reopening(target: &mut Session, sql: &str) -> Result<(), Error> {
