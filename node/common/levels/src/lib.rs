@@ -147,4 +147,9 @@ features! {
     ReplicaUploads = 4,
     /// `dbDistribute -slots`.
     SlotMoves = 4,
+
+    /// Every replica set keeps a bound on the values of each sequence. Older binaries would draw values beyond it.
+    SequenceBounds = 5,
+    /// Transition tables on a partitioned table whose foreign keys have actions. Older binaries would leave them empty.
+    CascadeTransitionTables = 5,
 }
