@@ -91,10 +91,7 @@ impl PartitionWriter {
     /// Fires the BEFORE STATEMENT triggers, unless they have fired.
     pub(super) async fn begin(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let Some(triggers) = &mut self.statement_triggers else { return Ok(()) };
-        triggers.queue = std::mem::take(&mut self.queue);
-        triggers.begin(run, transaction).await?;
-        self.queue = std::mem::take(&mut triggers.queue);
-        Ok(())
+        triggers.begin_in(&mut self.queue, run, transaction).await
     }
 
     /// The index of the leaf for a whole row of the named table. Errors: 23514.
@@ -146,7 +143,8 @@ impl PartitionWriter {
         if self.events.len() > 1 {
             writer.mix_changes();
         }
-        Ok(LeafWriter { writer, triggers: Triggers::of(target, &self.events, &run.context) })
+        let triggers = Triggers::of(target, &self.events, &run.context);
+        Ok(LeafWriter { writer, triggers: triggers.inspect(|triggers| triggers.announce_in(&mut self.queue)) })
     }
 
     /// The current leaf.
@@ -162,15 +160,17 @@ impl PartitionWriter {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        match &mut self.current.triggers {
-            Some(triggers) => triggers.after_partition_row(&mut self.queue, rows, run, transaction).await,
-            None => Ok(()),
+        let Some(triggers) = &self.current.triggers else { return Ok(()) };
+        // Unlike in PostgreSQL, a child table can have such triggers. They see its own rows.
+        if triggers.has_row_transitions() && self.leaf().target.table.id != self.target.table.id {
+            triggers.capture(&mut self.queue, rows)?;
         }
+        triggers.queue_row_triggers(&mut self.queue, rows, run, transaction).await
     }
 
     /// Adds the old and the new row, in the column order of the named table, to its transition tables.
-    pub(super) fn capture(&mut self, rows: [Option<&[Value]>; 2], run: &Run) -> Result<(), Error> {
-        self.statement_triggers.as_ref().map_or(Ok(()), |triggers| triggers.capture(&mut self.queue, rows, run))
+    pub(super) fn capture(&mut self, rows: [Option<&[Value]>; 2]) -> Result<(), Error> {
+        self.statement_triggers.as_ref().map_or(Ok(()), |triggers| triggers.capture(&mut self.queue, rows))
     }
 
     /// Inserts a row of COPY. Returns `false` if a trigger skips it.
@@ -194,7 +194,7 @@ impl PartitionWriter {
         }
         self.after_row([None, Some(&row)], run, transaction).await?;
         if self.statement_triggers.is_some() {
-            self.capture([None, Some(&self.leaf().to_ancestor(&row))], run)?;
+            self.capture([None, Some(&self.leaf().to_ancestor(&row))])?;
         }
         Ok(true)
     }
@@ -213,13 +213,10 @@ impl PartitionWriter {
             let changed = leaf.writer.finish_part(&run.context, transaction).await?;
             end.add_part(changed, None, run, transaction).await?;
         }
-        end.queue = match &mut self.statement_triggers {
-            Some(triggers) => {
-                triggers.queue = self.queue;
-                triggers.end(run, transaction).await?
-            }
-            None => self.queue,
-        };
+        if let Some(triggers) = &mut self.statement_triggers {
+            triggers.end_in(&mut self.queue, run, transaction).await?;
+        }
+        end.queue = self.queue;
         Ok(())
     }
 }

@@ -1,28 +1,31 @@
 //! What foreign keys do to the children of keys that have gone: CASCADE, SET NULL, SET DEFAULT and RESTRICT.
 //!
-//! Cascades go in rounds. In each, the children of all foreign keys are found before any is changed, and a row is changed once. Foreign keys may share columns, and
-//! what one has written there the next would take for a reference to another parent.
+//! Cascades go in rounds. In each, the children of all foreign keys are found before any is changed, and a row is
+//! written once. Foreign keys may share columns, and one would take the value that another has written there for a
+//! reference to a different parent.
 //!
-//! The children's triggers fire as for an UPDATE or DELETE, and share the statement's queue. A BEFORE trigger cannot
-//! keep a child whose parent has gone: that is 23503.
+//! The children's [`triggers`] fire as for an UPDATE or DELETE by each foreign key, and share the statement's queue. A
+//! BEFORE trigger cannot keep a child whose parent has gone: that is 23503.
 
 mod moves;
+mod triggers;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::moves::MovedRows;
+use self::moves::{MovedRow, MovedRows};
+use self::triggers::ActionTriggers;
 use super::children::{Purpose, children};
 use super::evaluate::StoredEvaluator;
 use super::integrity::{Gone, Obligations, admit_kept, still_referenced, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
 use super::source::{Found, KEYS_AT_ONCE, fetch};
-use super::triggers::{TriggerQueue, Triggers, already_modified};
+use super::triggers::{TriggerQueue, already_modified};
 use super::{Run, StatementContext};
 use crate::cast::{Cast, CastContext, resolve_cast};
-use crate::catalog::{Link, Table};
+use crate::catalog::{Catalog, Link, Table};
 use crate::error::{Error, SqlState};
 use crate::key::encode_key;
 use crate::logical::expression::{Expr, Scope};
@@ -80,7 +83,12 @@ struct Setting {
     default: Expr,
 }
 
-impl Step<'_> {
+impl<'c> Step<'c> {
+    /// The table that its foreign key was declared on: the child, or a partitioned table above it.
+    fn declaring_table(&self, catalog: &'c Catalog) -> &'c Table {
+        moves::declaring_ancestor(self.link, catalog).map_or(self.link.child, |ancestor| &**ancestor)
+    }
+
     /// The change that it makes to children.
     fn event(&self) -> Option<TriggerEvent> {
         match (self.action, &self.new[0]) {
@@ -97,10 +105,16 @@ impl Step<'_> {
         key.columns.iter().enumerate().filter(move |(_, id)| all || key.set_on_delete.contains(id))
     }
 
+    /// The positions of the columns that it updates.
+    fn assigned(&self) -> Vec<usize> {
+        let updated = self.columns().filter(|_| self.event() == Some(TriggerEvent::Update));
+        updated.map(|(_, id)| self.link.child.position(*id)).collect()
+    }
+
     fn settings(&self, context: &StatementContext) -> Result<Vec<Setting>, Error> {
         let Link { child, key, parent, .. } = self.link;
         // As in PostgreSQL, SET DEFAULT takes the defaults of the table that the foreign key was declared on.
-        let declaring = moves::declaring_ancestor(self.link, &context.catalog).map_or(child, |ancestor| &**ancestor);
+        let declaring = self.declaring_table(&context.catalog);
         self.columns()
             .map(|(part, id)| {
                 let position = child.position(*id);
@@ -144,8 +158,9 @@ impl<'c> Actions<'c> {
             None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
         let found = children(step.link, &step.old, purpose, context, transaction).await?;
-        // Statement triggers fire even without children.
-        if found.is_empty() && step.link.child.triggers.is_empty() {
+        // Statement triggers fire even without children. A partitioned table has a step of its own for that.
+        let Link { child, key, .. } = step.link;
+        if found.is_empty() && (child.triggers.is_empty() || child.inherited_from(key.id).is_some()) {
             return Ok(());
         }
         if let Some((_, first)) = found.first().filter(|_| enough.is_some_and(|enough| found.len() >= enough)) {
@@ -162,7 +177,7 @@ impl<'c> Actions<'c> {
     pub(super) async fn carry_out(
         mut self,
         moved: &mut Vec<MovedRows>,
-        mut firing: Option<Firing<'_>>,
+        firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Obligations>, Error> {
@@ -173,6 +188,13 @@ impl<'c> Actions<'c> {
         }
         let target = context.binder().target(access.table.clone())?;
         let mut children = std::mem::take(&mut self.children);
+        let has_fired = firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused());
+        let triggers = match firing {
+            Some(firing) => Box::pin(ActionTriggers::begin(firing, &target, &self.steps, transaction)).await?,
+            None => None,
+        };
+        // Triggers may have changed children since they were found.
+        let may_be_stale = has_fired || triggers.is_some();
         let mut changes = ChildChanges {
             table,
             steps: &self.steps,
@@ -180,25 +202,10 @@ impl<'c> Actions<'c> {
             writer: RowWriter::new(target.clone(), KeyCheck::Statement),
             evaluator: StoredEvaluator::default(),
             unchanged: Vec::new(),
-            triggers: None,
+            triggers,
             target: &target,
             moved: BTreeMap::new(),
-            delete_triggers: None,
         };
-        let all_assigned = assigned(table, &mut self.steps.iter());
-        if let Some((run, _)) = firing.as_ref().filter(|_| table.parent.is_some()) {
-            changes.delete_triggers = Triggers::of(&target, &[TriggerEvent::Delete], context).map(|it| (*run, it));
-        }
-        if let Some((run, queue)) = &mut firing
-            && let Some(mut triggers) = Triggers::of(&target, &events(&self.steps), context)
-        {
-            triggers.assign(&all_assigned);
-            triggers.queue = std::mem::take(*queue);
-            Box::pin(triggers.begin(run, transaction)).await?;
-            changes.triggers = Some((*run, triggers));
-        }
-        // Triggers may have changed children since they were found.
-        let may_be_stale = changes.triggers.is_some() || firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused());
         children.sort_by(|a, b| a.key.cmp(&b.key));
         let rows: Vec<&[Child]> = children.chunk_by(|a, b| a.key == b.key).collect();
         let deletes = |child: &Child| self.steps[child.step].event() == Some(TriggerEvent::Delete);
@@ -213,7 +220,7 @@ impl<'c> Actions<'c> {
             if locked.len() != chunk.len() && !may_be_stale {
                 return Err(Error::retry("could not serialize access due to concurrent delete"));
             }
-            let runs_between = changes.triggers.as_ref().is_some_and(|(_, triggers)| triggers.run_between_rows());
+            let runs_between = changes.triggers.as_ref().is_some_and(ActionTriggers::run_between_rows);
             let watched = Watched { mark: runs_between.then(|| transaction.mark(&[table.storage_id])), transaction };
             let mut rest = chunk.iter();
             for old in &locked {
@@ -225,32 +232,14 @@ impl<'c> Actions<'c> {
         }
         let mut obligations = changes.writer.flush(transaction).await?;
         changes.unchanged.into_iter().for_each(|(key, values)| obligations.note_values(key, values));
-        if let (Some((run, mut triggers)), Some((_, queue))) = (changes.triggers, &mut firing) {
-            triggers.assign(&all_assigned);
-            **queue = Box::pin(triggers.end(run, transaction)).await?;
+        if let Some(triggers) = changes.triggers {
+            Box::pin(triggers.end(transaction)).await?;
         }
         for (ancestor, rows) in changes.moved.into_values() {
-            if let Some(((run, triggers), (_, queue))) = changes.delete_triggers.as_ref().zip(firing.as_mut()) {
-                for (old, _) in &rows {
-                    Box::pin(triggers.after_partition_row(queue, [Some(old), None], run, transaction)).await?;
-                }
-            }
-            moved.push(MovedRows::new(rows.into_iter().map(|(_, new)| new), table, ancestor)?);
+            moved.push(MovedRows::new(rows, table, ancestor)?);
         }
         Ok(Some(obligations))
     }
-}
-
-/// The kinds of change that steps make, each once.
-fn events(steps: &[Step<'_>]) -> Vec<TriggerEvent> {
-    let all = [TriggerEvent::Update, TriggerEvent::Delete];
-    all.into_iter().filter(|event| steps.iter().any(|step| step.event() == Some(*event))).collect()
-}
-
-/// The positions of the columns that steps update.
-fn assigned(table: &Table, steps: &mut dyn Iterator<Item = &Step<'_>>) -> Vec<usize> {
-    let updates = steps.filter(|step| step.event() == Some(TriggerEvent::Update));
-    updates.flat_map(|step| step.columns().map(|(_, id)| table.position(*id)).collect::<Vec<_>>()).collect()
 }
 
 /// Keeps a mark that tells which children BEFORE triggers have written, until it is dropped.
@@ -268,7 +257,7 @@ impl Drop for Watched<'_> {
 }
 
 /// Applies the steps of one round to the rows of one table.
-struct ChildChanges<'a> {
+struct ChildChanges<'a, 't> {
     table: &'a Table,
     steps: &'a [Step<'a>],
     /// By step.
@@ -277,18 +266,16 @@ struct ChildChanges<'a> {
     evaluator: StoredEvaluator,
     /// References that rows have kept, by foreign key. They are checked again.
     unchanged: Vec<(u32, Row)>,
-    triggers: Option<(&'a Run, Box<Triggers>)>,
+    triggers: Option<ActionTriggers<'t>>,
     target: &'a Target,
     /// By the id of the ancestor that routes them: the rows that have left this partition.
     moved: BTreeMap<u32, (Arc<Table>, Vec<MovedRow>)>,
-    /// The row triggers that a move fires in this partition.
-    delete_triggers: Option<(&'a Run, Box<Triggers>)>,
 }
 
-/// The old and the new row.
-type MovedRow = (Row, Row);
+/// The index of a step that has changed a row, and the row as that step found it.
+type Version = (usize, Row);
 
-impl ChildChanges<'_> {
+impl ChildChanges<'_, '_> {
     /// Changes one row. If it `may_be_stale`, steps apply only as far as it still refers to their parents.
     async fn change(
         &mut self,
@@ -300,89 +287,125 @@ impl ChildChanges<'_> {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let (table, steps) = (self.table, self.steps);
-        let (mut new, mut applied) = (Some(old.row.clone()), Vec::new());
+        // Versions are kept only for triggers.
+        let (mut new, mut applied, mut versions) = (Some(old.row.clone()), Vec::new(), Vec::<Version>::new());
         for child in children {
-            let step = &steps[child.step];
-            let Step { link, action, old: gone, new: parents } = step;
-            let reference = table.pick(&link.key.columns, &old.row);
-            if may_be_stale && encode_key(0, &reference)? != encode_key(0, &gone[child.parent])? {
+            let (step, Some(row)) = (&steps[child.step], &mut new) else { break };
+            let reference = table.pick(&step.link.key.columns, &old.row);
+            if may_be_stale && encode_key(0, &reference)? != encode_key(0, &step.old[child.parent])? {
                 continue;
+            }
+            if !versions.is_empty() {
+                self.writer.generate(row, context)?;
             }
             // As in PostgreSQL, a row that an earlier step has made refer to something else is left alone.
-            let Some(row) = new.as_mut().filter(|row| table.pick(&link.key.columns, row) == reference) else {
+            if table.pick(&step.link.key.columns, row) != reference {
                 continue;
-            };
-            applied.push((step, reference));
-            let parent = match (action, &parents[child.parent]) {
-                (Action::Restrict, _) => return Err(still_referenced(*link, &gone[child.parent])),
-                (Action::Cascade, None) => {
-                    new = None;
-                    break;
-                }
-                (_, parent) => parent,
-            };
-            for Setting { part, position, cast, default } in &self.settings[child.step] {
-                row[*position] = match (action, parent) {
-                    (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
-                    (Action::SetDefault, _) => self.evaluator.value(default, &[], context, transaction).await?,
-                    _ => Value::Null,
-                };
             }
-        }
-        if applied.is_empty() {
-            return Ok(());
-        }
-        let mut is_skipped = false;
-        if let Some((run, triggers)) = &mut self.triggers {
-            triggers.assign(&assigned(table, &mut applied.iter().map(|(step, _)| *step)));
+            applied.push((step, reference));
+            let before = self.triggers.is_some().then(|| row.clone());
+            if !self.apply(child, row, context, transaction).await? {
+                new = None;
+            }
+            let Some((triggers, before)) = self.triggers.as_mut().zip(before) else { continue };
             if let Some(mark) = mark {
                 if transaction.written_since(mark, &old.key)? {
                     return Err(already_modified("updated"));
                 }
-                is_skipped = !Box::pin(triggers.before_row(Some(&old.row), new.as_mut(), run, transaction)).await?;
-                if !is_skipped && transaction.written_since(mark, &old.key)? {
+                if !Box::pin(triggers.before_row(child.step, &before, new.as_mut(), transaction)).await? {
+                    new = Some(before);
+                    continue;
+                }
+                if transaction.written_since(mark, &old.key)? {
                     return Err(already_modified(if new.is_some() { "updated" } else { "deleted" }));
                 }
             }
+            versions.push((child.step, before));
         }
         // A trigger may keep the reference, and the child's type may round the new key to the one that has gone.
+        let is_changed = if self.triggers.is_some() { !versions.is_empty() } else { !applied.is_empty() };
         let ancestor = applied.iter().find_map(|(step, _)| moves::declaring_ancestor(step.link, &context.catalog));
         for (step, reference) in applied {
             let key = step.link.key;
-            if is_skipped || new.as_ref().is_some_and(|row| table.pick(&key.columns, row) == reference) {
+            if new.as_ref().is_some_and(|row| table.pick(&key.columns, row) == reference) {
                 self.unchanged.extend((step.action != Action::SetDefault).then_some((key.id, reference)));
             }
         }
-        if is_skipped {
+        if !is_changed {
             return Ok(());
         }
         if let Some((ancestor, row)) = ancestor.zip(new.as_mut()) {
             self.writer.generate(row, context)?;
             if !self.target.partition_constraint.holds(&Scope::of(context), row)? {
-                return Box::pin(self.move_out(old, std::mem::take(row), ancestor, context, transaction)).await;
+                let new = std::mem::take(row);
+                return Box::pin(self.move_out(old, new, versions, ancestor, context, transaction)).await;
             }
         }
         self.writer.change(Some(old), new.as_deref_mut(), context, transaction).await?;
-        if let Some((run, triggers)) = &mut self.triggers {
-            if mark.is_some() {
-                self.writer.write_held(transaction).await?;
-            }
-            Box::pin(triggers.after_row(Some(&old.row), new.as_deref(), run, transaction)).await?;
+        if mark.is_some() {
+            self.writer.write_held(transaction).await?;
+        }
+        if versions.is_empty() {
+            Ok(())
+        } else {
+            Box::pin(self.after_row(&versions, new.as_deref(), transaction)).await
+        }
+    }
+
+    /// Carries out one step on a row in memory. Returns `false` if it deletes the row.
+    async fn apply(
+        &mut self,
+        child: &Child,
+        row: &mut [Value],
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<bool, Error> {
+        let Step { link, action, old, new } = &self.steps[child.step];
+        let parent = match (action, &new[child.parent]) {
+            (Action::Restrict, _) => return Err(still_referenced(*link, &old[child.parent])),
+            (Action::Cascade, None) => return Ok(false),
+            (_, parent) => parent,
+        };
+        for Setting { part, position, cast, default } in &self.settings[child.step] {
+            row[*position] = match (action, parent) {
+                (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
+                (Action::SetDefault, _) => self.evaluator.value(default, &[], context, transaction).await?,
+                _ => Value::Null,
+            };
+        }
+        Ok(true)
+    }
+
+    /// Queues the AFTER triggers for the change from each version of a row to the next, and finally to `last`.
+    async fn after_row(
+        &mut self,
+        versions: &[Version],
+        last: Option<&[Value]>,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let Some(triggers) = &mut self.triggers else { return Ok(()) };
+        for (at, (step, old)) in versions.iter().enumerate() {
+            let rows = [Some(&old[..]), versions.get(at + 1).map(|(_, next)| &next[..]).or(last)];
+            triggers.after_row(*step, rows, transaction).await?;
+            triggers.capture(*step, rows)?;
         }
         Ok(())
     }
 
-    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`].
+    /// Deletes a row that now belongs in another partition of `ancestor`, and keeps it for [`MovedRows::insert`]. For
+    /// triggers, the last step makes the move.
     async fn move_out(
         &mut self,
         old: &Found,
         new: Row,
+        mut versions: Vec<Version>,
         ancestor: &Arc<Table>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        if let Some((run, triggers)) = &self.delete_triggers
-            && !triggers.before_row(Some(&old.row), None, run, transaction).await?
+        let last = versions.pop();
+        if let Some((triggers, (step, row))) = self.triggers.as_mut().zip(last.as_ref())
+            && !triggers.before_row(*step, row, None, transaction).await?
         {
             // The row keeps its references, which are checked again.
             let keys = self.steps.iter().map(|step| step.link.key);
@@ -391,8 +414,12 @@ impl ChildChanges<'_> {
         }
         self.writer.change(Some(old), None, context, transaction).await?;
         self.writer.note_move(&old.row, &new, context)?;
+        self.after_row(&versions, last.as_ref().map(|(_, row)| &row[..]), transaction).await?;
+        if let Some((triggers, (step, row))) = self.triggers.as_mut().zip(last.as_ref()) {
+            triggers.after_row(*step, [Some(row), None], transaction).await?;
+        }
         let (_, rows) = self.moved.entry(ancestor.id).or_insert_with(|| (ancestor.clone(), Vec::new()));
-        rows.push((old.row.clone(), new));
+        rows.push(MovedRow { old: last.map(|(_, row)| row), new });
         Ok(())
     }
 }

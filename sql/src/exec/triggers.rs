@@ -9,8 +9,8 @@
 //! queued. The writer must hold no rows back when a trigger is called, because its statements have to see them.
 
 mod deferred;
-mod partitions;
 mod queue;
+mod shared_queue;
 mod text_search;
 pub(super) mod truncate;
 
@@ -171,7 +171,7 @@ impl Triggers {
     pub(super) async fn begin(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let table = self.target.table.clone();
         for event in self.events.clone() {
-            if !self.queue.open(&table, event) {
+            if !self.queue.begin(&table, event) {
                 continue;
             }
             for at in 0..table.triggers.len() {
@@ -233,14 +233,15 @@ impl Triggers {
     ) -> Result<(), Error> {
         let event = event_of(old.is_some(), new.is_some());
         let fired = self.after(event, [old, new], run, transaction).await?;
-        self.queue.push_row(self.target.table.id, event, [old, new], &fired, run)
+        self.queue.capture(&self.target.table, event, [old, new])?;
+        self.queue.push_row(&self.target.table, event, [old, new], &fired, run)
     }
 
     /// Queues the AFTER STATEMENT triggers, and gives the queue back.
     pub(super) async fn end(&mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<TriggerQueue, Error> {
         for event in self.events.clone().into_iter().rev() {
             let fired = self.after(event, [None, None], run, transaction).await?;
-            self.queue.push_statement(self.target.table.id, event, fired)?;
+            self.queue.push_statement(&self.target.table, event, fired);
         }
         Ok(std::mem::take(&mut self.queue))
     }
@@ -260,10 +261,7 @@ pub(super) async fn begin_statement(
 ) -> Result<(), Error> {
     let triggers = body.trigger_events().and_then(|(target, events)| Triggers::of(target, &events, &run.context));
     let Some(mut triggers) = triggers else { return Ok(()) };
-    triggers.queue = std::mem::take(queue);
-    Box::pin(triggers.begin(run, transaction)).await?;
-    *queue = triggers.queue;
-    Ok(())
+    Box::pin(triggers.begin_in(queue, run, transaction)).await
 }
 
 /// 27000 for a row that a BEFORE trigger has changed since the statement read it. `verb` is `updated` or `deleted`.

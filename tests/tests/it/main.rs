@@ -96,6 +96,7 @@ mod table_locks;
 mod topology;
 mod torture;
 mod tpch;
+mod trigger_events;
 mod verify_after_moves;
 mod without_element;
 mod witnesses;

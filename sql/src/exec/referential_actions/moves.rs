@@ -28,17 +28,25 @@ pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Op
     found
 }
 
+/// A row that has left its partition.
+pub(super) struct MovedRow {
+    /// The row before the move, if a trigger may need it.
+    pub(super) old: Option<Row>,
+    pub(super) new: Row,
+}
+
 /// Rows that have left their partition, in the column order of the ancestor that routes them.
 pub(in crate::exec) struct MovedRows {
     ancestor: Arc<Table>,
-    rows: Vec<Row>,
+    rows: Vec<MovedRow>,
 }
 
 impl MovedRows {
     /// `rows` are whole rows of the partition `from`.
-    pub(super) fn new(rows: impl Iterator<Item = Row>, from: &Table, ancestor: Arc<Table>) -> Result<MovedRows, Error> {
+    pub(super) fn new(rows: Vec<MovedRow>, from: &Table, ancestor: Arc<Table>) -> Result<MovedRows, Error> {
         let positions = from.positions_of(&ancestor)?;
-        let rows = rows.map(|row| positions.iter().map(|position| row[*position].clone()).collect()).collect();
+        let reorder = |row: Row| Vec::from_iter(positions.iter().map(|position| row[*position].clone()));
+        let rows = rows.into_iter().map(|row| MovedRow { old: row.old.map(reorder), new: reorder(row.new) }).collect();
         Ok(MovedRows { ancestor, rows })
     }
 
@@ -51,10 +59,12 @@ impl MovedRows {
     ) -> Result<Vec<(u32, Obligations)>, Error> {
         let target = context.binder().routed_target(self.ancestor)?;
         let routing = target.routing.as_ref().ok_or_else(|| Error::internal("an ancestor has no partitions"))?;
-        let mut by_leaf: BTreeMap<usize, Vec<Row>> = BTreeMap::new();
+        // The transition tables of the ancestor show a move as an update.
+        let statement_triggers = Triggers::of(&target, &[TriggerEvent::Update], context);
+        let mut by_leaf: BTreeMap<usize, Vec<MovedRow>> = BTreeMap::new();
         for row in self.rows {
-            target.check_partition(&Scope::of(context), &row)?;
-            by_leaf.entry(routing.tree.route(&Scope::of(context), &row)?).or_default().push(row);
+            target.check_partition(&Scope::of(context), &row.new)?;
+            by_leaf.entry(routing.tree.route(&Scope::of(context), &row.new)?).or_default().push(row);
         }
         let mut follows = Vec::new();
         for (leaf, rows) in by_leaf {
@@ -62,19 +72,29 @@ impl MovedRows {
             let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
             let mut writer = RowWriter::new(leaf.target.clone(), KeyCheck::Statement);
             writer.check_all_keys();
-            for mut row in rows.into_iter().map(|row| leaf.to_leaf(row)) {
-                let Some((triggers, (run, queue))) = triggers.as_ref().zip(firing.as_mut()) else {
-                    writer.change(None, Some(&mut row), context, transaction).await?;
+            for MovedRow { old, new } in rows {
+                let mut row = leaf.to_leaf(new);
+                if let Some((triggers, (run, _))) = triggers.as_ref().zip(firing.as_ref())
+                    && !triggers.before_row(None, Some(&mut row), run, transaction).await?
+                {
                     continue;
-                };
-                if triggers.before_row(None, Some(&mut row), run, transaction).await? {
-                    writer.change(None, Some(&mut row), context, transaction).await?;
+                }
+                writer.change(None, Some(&mut row), context, transaction).await?;
+                let Some((run, queue)) = &mut firing else { continue };
+                if let Some(triggers) = &triggers {
                     writer.write_held(transaction).await?;
-                    triggers.after_partition_row(queue, [None, Some(&row)], run, transaction).await?;
+                    triggers.queue_row_triggers(queue, [None, Some(&row)], run, transaction).await?;
+                }
+                if let Some((triggers, old)) = statement_triggers.as_ref().zip(old) {
+                    triggers.capture(queue, [Some(&old), Some(&leaf.to_ancestor(&row))])?;
                 }
             }
             follows.push((leaf.target.table.id, writer.flush(transaction).await?));
             crate::cancel::yield_now().await;
+        }
+        // This puts the AFTER STATEMENT triggers behind the row triggers of the inserts.
+        if let Some((mut triggers, (run, queue))) = statement_triggers.zip(firing) {
+            triggers.end_in(queue, run, transaction).await?;
         }
         Ok(follows)
     }

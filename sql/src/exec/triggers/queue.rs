@@ -18,6 +18,8 @@ use crate::value::{Row, Value};
 struct ChangeSet {
     table: Arc<Table>,
     event: TriggerEvent,
+    /// Whether its BEFORE STATEMENT triggers have fired. They do not if the table changes only through an ancestor.
+    has_begun: bool,
     /// The old and the new transition table, where a trigger names one.
     transitions: [Option<Arc<Vec<Row>>>; 2],
 }
@@ -55,60 +57,68 @@ impl TriggerQueue {
         self.sets.is_empty()
     }
 
-    fn find(&self, table: u32, event: TriggerEvent) -> Result<usize, Error> {
-        let found = self.sets.iter().position(|set| set.table.id == table && set.event == event);
-        found.ok_or_else(|| Error::internal("a row changed before the statement's triggers began"))
-    }
-
-    /// Prepares for changes of this kind to this table. Returns whether they are the first.
-    pub(super) fn open(&mut self, table: &Arc<Table>, event: TriggerEvent) -> bool {
-        if self.sets.iter().any(|set| set.table.id == table.id && set.event == event) {
-            return false;
+    /// The index of the set for changes of this kind to this table, which is added if they are the first.
+    pub(super) fn set_of(&mut self, table: &Arc<Table>, event: TriggerEvent) -> usize {
+        if let Some(set) = self.sets.iter().position(|set| set.table.id == table.id && set.event == event) {
+            return set;
         }
         let triggers = || table.triggers.iter().filter(|trigger| trigger.events.contains(&event));
         let wanted = [triggers().any(|it| it.old_table.is_some()), triggers().any(|it| it.new_table.is_some())];
-        self.sets.push(ChangeSet { table: table.clone(), event, transitions: wanted.map(|it| it.then(Arc::default)) });
-        true
+        let transitions = wanted.map(|it| it.then(Arc::default));
+        self.sets.push(ChangeSet { table: table.clone(), event, has_begun: false, transitions });
+        self.sets.len() - 1
     }
 
-    pub(super) fn push_row(
+    /// Records that a part of the statement names this table. Returns whether it is the first for this kind of change.
+    pub(super) fn begin(&mut self, table: &Arc<Table>, event: TriggerEvent) -> bool {
+        let set = self.set_of(table, event);
+        !std::mem::replace(&mut self.sets[set].has_begun, true)
+    }
+
+    /// Adds a changed row to the transition tables of a table.
+    pub(super) fn capture(
         &mut self,
-        table: u32,
+        table: &Arc<Table>,
         event: TriggerEvent,
         rows: [Option<&[Value]>; 2],
-        triggers: &[usize],
-        run: &Run,
     ) -> Result<(), Error> {
-        let set = self.find(table, event)?;
+        let set = self.set_of(table, event);
         for (transition, row) in self.sets[set].transitions.iter_mut().zip(rows) {
             if let (Some(transition), Some(row)) = (transition, row) {
                 Arc::make_mut(transition).push(row.to_vec());
                 quorate_budget::check()?;
             }
         }
+        Ok(())
+    }
+
+    /// Queues the row triggers with these ordinals.
+    pub(super) fn push_row(
+        &mut self,
+        table: &Arc<Table>,
+        event: TriggerEvent,
+        rows: [Option<&[Value]>; 2],
+        triggers: &[usize],
+        run: &Run,
+    ) -> Result<(), Error> {
         if triggers.is_empty() {
             return Ok(());
         }
+        let set = self.set_of(table, event);
         let values = rows.into_iter().flatten().flatten().cloned();
         self.row_count += 1;
         self.rows.push(values.chain(triggers.iter().copied().chain([set]).map(number)).collect(), run)
     }
 
     /// Statement triggers fire once, after the last part that makes such changes.
-    pub(super) fn push_statement(
-        &mut self,
-        table: u32,
-        event: TriggerEvent,
-        mut triggers: Vec<usize>,
-    ) -> Result<(), Error> {
-        let set = self.find(table, event)?;
+    pub(super) fn push_statement(&mut self, table: &Arc<Table>, event: TriggerEvent, mut triggers: Vec<usize>) {
+        let set = self.set_of(table, event);
         if let Some(earlier) = self.statements.iter().position(|statement| statement.set == set) {
             triggers.extend(self.statements.remove(earlier).triggers);
             triggers.sort_unstable();
             triggers.dedup();
         }
         self.statements.push(StatementEvent { after_rows: self.row_count, set, triggers });
-        Ok(())
     }
 
     /// Fires the events in the order in which they were queued. Deferred ones move to the transaction first, so that

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_levels::{Feature, FeatureLevel};
+
 use super::columns::require_same_columns;
 use super::{Editor, invalid_table, wrong_type};
 use crate::catalog::{
@@ -107,7 +109,7 @@ fn key_names<'t>(table: &'t Table, index: &Index) -> Vec<&'t str> {
 }
 
 /// Refuses the parts that a partitioned table cannot have.
-fn admit_parts(table: &Table) -> Result<(), Error> {
+fn admit_parts(table: &Table, level: FeatureLevel) -> Result<(), Error> {
     let Some(partitioning) = &table.partitioning else { return Ok(()) };
     let unsupported = |message: &str| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
     for index in table.visible_indexes().filter(|index| index.unique || index.role != Role::Plain) {
@@ -138,15 +140,18 @@ fn admit_parts(table: &Table) -> Result<(), Error> {
         return Err(unsupported(&format!("\"{}\" is a partitioned table", table.name))
             .with_detail("ROW triggers with transition tables are not supported on partitioned tables."));
     }
-    // Referential actions change the leaves one by one, so the table's own transition tables would stay empty.
     let acts = |action| !matches!(action, Action::Refuse | Action::Restrict);
     let collects =
         |it: &Trigger| (it.old_table.is_some() || it.new_table.is_some()) && it.events != [TriggerEvent::Insert];
-    if table.triggers.iter().any(collects)
+    if level < Feature::CascadeTransitionTables.level()
+        && table.triggers.iter().any(collects)
         && table.foreign_keys.iter().any(|it| acts(it.on_update) || acts(it.on_delete))
     {
         let feature = "a foreign key action together with UPDATE or DELETE transition tables on a partitioned table";
-        return Err(Error::unsupported(feature, "Use a row trigger instead."));
+        return Err(Error::unsupported(
+            feature,
+            "Finalize the upgrade (quorate-admin gridUpgrade), or use a row trigger.",
+        ));
     }
     if table.foreign_keys.iter().any(|key| !key.valid && !key.is_unenforced) {
         return Err(wrong_type(format!("cannot add NOT VALID foreign key on partitioned table \"{}\"", table.name))
@@ -198,7 +203,7 @@ impl Editor<'_> {
     /// Passes the changes of a table since `old` on to its partitions.
     async fn pass_on(&mut self, old: Option<&Table>, id: u32, scope: Scope) -> Result<(), Error> {
         let table = self.table(id);
-        admit_parts(&table)?;
+        admit_parts(&table, self.context.database.feature_level())?;
         if old.is_some_and(|old| {
             (&old.columns, &old.disabled_foreign_keys) == (&table.columns, &table.disabled_foreign_keys)
                 && Inheritable::all_of(old) == Inheritable::all_of(&table)
