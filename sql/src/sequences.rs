@@ -8,7 +8,10 @@
 //! when that block runs out.
 //!
 //! In a database with [`ordered`] sequences, those with `CACHE 1` have one block for all gateways instead.
+//!
+//! Every replica set keeps a [`bound`] of each counter, so that no number comes twice after the counter's set is lost.
 
+mod bound;
 mod counter;
 mod ordered;
 mod temporary;
@@ -17,7 +20,9 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub(crate) use counter::{is_counted_in, position, restore};
+pub(crate) use bound::Bound;
+pub use counter::{is_counted_in, renew_bound};
+pub(crate) use counter::{position, restore};
 use ordered::Batch;
 pub use ordered::serve;
 

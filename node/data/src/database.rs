@@ -1,7 +1,8 @@
 //! The state that all sessions of one database share at a gateway: the catalog cache, the transaction coordinator,
 //! epochs and roles.
 //!
-//! [`state`] defines it. [`epochs`], [`gateways`], [`outcomes`] and [`storage_ids`] add methods to it.
+//! [`state`] defines it. [`epochs`], [`gateways`], [`outcomes`], [`sequence_bounds`] and [`storage_ids`] add methods
+//! to it.
 
 pub(crate) mod durability;
 pub(crate) mod epochs;
@@ -11,6 +12,7 @@ pub(crate) mod held_tables;
 pub(crate) mod optimism;
 mod outcomes;
 pub(crate) mod roles;
+pub(crate) mod sequence_bounds;
 pub(crate) mod state;
 mod storage_ids;
 pub(crate) mod table_locks;

@@ -10,4 +10,5 @@ mod feed;
 mod indexes;
 mod open;
 mod outdated;
+mod sequence_bounds;
 pub(crate) mod statistics;

@@ -23,8 +23,7 @@ use std::sync::atomic::AtomicU64;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-pub use blocks::Block;
-pub use blocks::SequenceBlocks;
+pub use blocks::{Block, BoundRequest, SequenceBlocks};
 pub use extents::{Extent, Extents};
 pub use gateways::{Gateways, HeldTable, LockWait};
 pub use isolation::{
@@ -268,6 +267,19 @@ pub trait Database: Send + Sync {
     }
     /// The numbers of sequences that this gateway holds.
     fn sequence_blocks(&self) -> &SequenceBlocks;
+    /// Raises the bound that every replica set keeps for a counter. Sets that are down or slow get it later.
+    async fn raise_sequence_bound(&self, counter: u128, request: BoundRequest) {
+        let _ = (counter, request);
+    }
+    /// The highest bound that any replica set keeps for a counter. Needs all of them.
+    async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error> {
+        let _ = counter;
+        Ok(None)
+    }
+    /// Whether a replica set was ever evicted or revived. A rollback of all sets to their last epoch does not count.
+    fn has_lost_replica_set(&self) -> bool {
+        false
+    }
 }
 
 /// The true catalog of a transaction, which relies on all of it from then on.

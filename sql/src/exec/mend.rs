@@ -3,18 +3,22 @@
 //! The rows are right, whatever they are. An index is gone through at a snapshot that no writer spoils; what looks wrong there is looked at again, and
 //! mended, by a small transaction. So others may write meanwhile, and every step may be repeated.
 
+mod sequences;
+
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 
+pub(crate) use sequences::sequences;
+
 use super::index_reader::rows_named;
 use super::routines::CALL_TIMED_OUT;
 use super::source::{Found, KEYS_AT_ONCE, TableRows, fetch};
 use super::{Build, StatementContext};
 use crate::bind::name_scope::Clause;
-use crate::catalog::{Column, Index, Table};
+use crate::catalog::{Index, Table};
 use crate::error::Error;
 use crate::logical::expression::Scope;
 use crate::logical::target::{BoundIndex, Record};
@@ -292,62 +296,4 @@ impl Mender<'_> {
         }
         transaction.commit().await.map(|()| duplicates)
     }
-}
-
-/// Whether a column that draws from a sequence has its numbers as they are.
-fn is_plain_number(column: &Column) -> bool {
-    let arguments = column.default.as_deref().and_then(|default| default.strip_prefix("nextval(")?.strip_suffix(')'));
-    column.ty.is_integer() && arguments.is_some_and(|text| !text.contains(')'))
-}
-
-/// Has the sequences whose counters lay in `lost` slots go on behind all that their columns hold, and those that refer to them. Gives what the operator has to know.
-pub(crate) async fn sequences(
-    lost: &(dyn Fn(u16) -> bool + Sync),
-    context: &StatementContext,
-) -> Result<Vec<String>, Error> {
-    let (database, mut notes) = (&*context.database, Vec::new());
-    let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
-    for sequence in catalog.sequences().filter(|sequence| crate::sequences::is_counted_in(sequence, lost)) {
-        // First, so that no gateway gives out more of what it holds while the columns are looked through.
-        crate::sequences::restore(database, sequence, None).await?;
-        let mut listing = database.begin(&TransactionOptions::default())?;
-        listing.only_reads(ReadExtent::Block);
-        // Also if no row is left, some numbers are left out.
-        let mut furthest = Some(if sequence.steps.increment > 0 { sequence.steps.min } else { sequence.steps.max });
-        let (catalog, mut is_used, mut is_hidden) = (current_catalog(&mut *listing).await?, false, false);
-        for table in catalog.tables() {
-            let mut drawing: Vec<usize> =
-                (0..table.columns.len()).filter(|at| table.columns[*at].draws_from(sequence)).collect();
-            is_hidden |= drawing.iter().any(|at| !is_plain_number(&table.columns[*at]));
-            // A new parent must not get the children of one that is lost.
-            for key in &table.foreign_keys {
-                let link = catalog.link(table.id, key.id)?;
-                let pairs = key.columns.iter().zip(&key.referenced);
-                let drawn = pairs.filter(|(_, referenced)| link.parent.column_by_id(**referenced).draws_from(sequence));
-                drawing.extend(drawn.map(|(column, _)| table.position(*column)));
-            }
-            drawing.sort_unstable();
-            drawing.dedup();
-            if drawing.is_empty() {
-                continue;
-            }
-            let mut rows = TableRows::new(Access::whole_rows(table.clone()).wanting(drawing));
-            is_used = true;
-            while let Some(page) = rows.next(&mut *listing).await? {
-                let numbers = page.iter().flat_map(|found| &found.row).filter_map(Value::as_i64);
-                let numbers =
-                    numbers.filter(|number| (sequence.steps.min..=sequence.steps.max).contains(number)).chain(furthest);
-                furthest = if sequence.steps.increment > 0 { numbers.max() } else { numbers.min() };
-            }
-        }
-        crate::sequences::restore(database, sequence, furthest).await?;
-        if !is_used || is_hidden {
-            notes.push(format!(
-                "Sequence \"{}\" may return duplicates, because its last value cannot be derived from the \
-                 columns that use it: set it with setval",
-                sequence.name
-            ));
-        }
-    }
-    Ok(notes)
 }

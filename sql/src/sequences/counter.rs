@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::bound::{self, Bound};
 use crate::catalog::{Sequence, Steps};
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{
-    Block, Database, Durability, Placement, ReadMode, Transaction, TransactionOptions, current_catalog, repeated,
+    Block, BoundRequest, Database, Durability, Placement, ReadMode, Transaction, TransactionOptions, current_catalog,
+    repeated,
 };
 
 /// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
@@ -145,6 +147,8 @@ pub(super) async fn take_block(
         }
     })
     .await??;
+    let reached = Bound { epoch: block.epoch, value: block.number(block.size - 1) };
+    bound::raise(database, sequence.counter, reached.request(steps)).await;
     if database.durability() != Durability::Synced {
         database.create_epoch().await?;
     }
@@ -169,34 +173,47 @@ async fn refusal_to_cycle(sequence: &Sequence, transaction: &mut dyn Transaction
 
 /// Sets the counter; the new epoch.
 pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64, called: bool) -> Result<u64, Error> {
-    repeated(|| async {
+    let epoch = repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter =
             Counter { last, called, ..Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await? };
         counter.next_epoch(sequence, &mut *transaction).await?;
         counter.commit(sequence, transaction).await.map(|()| counter.epoch)
     })
-    .await
+    .await?;
+    bound::raise(database, sequence.counter, Bound { epoch, value: last }.request(sequence.steps)).await;
+    Ok(epoch)
+}
+
+/// Reads a counter, and has its bound raised in the background where it is absent or too low.
+///
+/// # Errors
+/// Those of transactions.
+pub async fn renew_bound(database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
+    let Counter { epoch, last, .. } = read(database, sequence, || None).await?;
+    let request = Bound { epoch, value: last }.request(sequence.steps);
+    bound::raise(database, sequence.counter, BoundRequest { needed: 0, ..request }).await;
+    Ok(())
 }
 
 /// Whether its counter lies in one of these slots.
-pub(crate) fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
+pub fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
     matches!(SystemRow::counter(sequence.counter).placement, Placement::Slot(slot) if slots(slot))
 }
 
-/// For a counter that was lost, or has lost its last writes: ends the blocks of all gateways, and goes on behind a number that is `taken`. Numbers
-/// that open transactions hold are in no column yet, so a block is left out.
-pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken: Option<i64>) -> Result<(), Error> {
+/// Repairs a counter that was lost, or has lost its last writes: ends the blocks of all gateways, and continues after a
+/// position that is `taken`. Values that open transactions hold are in no column yet, so a block is left out.
+pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken: Option<Bound>) -> Result<(), Error> {
     let Steps { increment, min, max, .. } = sequence.steps;
     repeated(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter = Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let known = SystemRow::epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
-        counter.epoch = counter.epoch.max(known.unwrap_or(0));
+        counter.epoch = counter.epoch.max(known.unwrap_or(0)).max(taken.map_or(0, |taken| taken.epoch));
         counter.next_epoch(sequence, &mut *transaction).await?;
         // No gateway may take the next write for the one that took its block.
         counter.serial = counter.serial.max(counter.epoch << 40);
-        if let Some(taken) = taken {
+        if let Some(Bound { value: taken, .. }) = taken {
             let (last, end) =
                 if increment > 0 { (taken.max(counter.last), max) } else { (taken.min(counter.last), min) };
             let share = (i128::from(end) - i128::from(last)) / i128::from(increment) / SHARE;

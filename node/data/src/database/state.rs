@@ -26,6 +26,7 @@ use super::errors::session_error;
 use super::held_tables::BlockedTables;
 use super::optimism::Optimism;
 use super::roles::RoleCache;
+use super::sequence_bounds::SequenceBounds;
 use super::table_locks::TableLocks;
 use crate::replica_set::router::Router;
 use crate::store::catalog::{CatalogSnapshot, ChangeRow, VersionRow, table_key, table_range};
@@ -88,6 +89,7 @@ pub(crate) struct DatabaseState {
     pub(crate) has_ordered_sequences: AtomicBool,
     pub(crate) has_auto_placement: AtomicBool,
     pub(crate) blocks: storage::SequenceBlocks,
+    pub(crate) bounds: SequenceBounds,
 }
 
 /// State that all databases of an instance share.
@@ -186,6 +188,7 @@ impl DatabaseState {
             has_ordered_sequences: AtomicBool::new(directory.options.has_ordered_sequences),
             has_auto_placement: AtomicBool::new(directory.options.has_auto_placement),
             blocks: storage::SequenceBlocks::default(),
+            bounds: SequenceBounds::default(),
         };
         inner.durability.take_order(directory.durability);
         inner

@@ -10,7 +10,7 @@ use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{dropped, indexes, statistics};
+use super::{dropped, indexes, sequence_bounds, statistics};
 use crate::database::epochs;
 use crate::database::state::{DatabaseState, SharedState};
 use crate::replica_set::router::Router;
@@ -34,7 +34,9 @@ impl Database {
         let sampling = tokio::spawn(statistics::keep_sampling(inner.clone()));
         let placing = tokio::spawn(super::advice::keep_placing(inner.clone()));
         let maintaining = tokio::spawn(super::feed::keep_maintaining(inner.clone()));
-        let tasks = [building, making, discarding, sampling, placing, maintaining].map(AbortOnDropHandle::new).into();
-        Self::with_tasks(inner, tasks)
+        let bounding = tokio::spawn(sequence_bounds::keep_writing(inner.clone()));
+        let reviewing = tokio::spawn(sequence_bounds::keep_reviewing(inner.clone()));
+        let tasks = [building, making, discarding, sampling, placing, maintaining, bounding, reviewing];
+        Self::with_tasks(inner, tasks.map(AbortOnDropHandle::new).into())
     }
 }

@@ -36,7 +36,7 @@ pub struct Database {
     pub(crate) inner: Arc<DatabaseState>,
     access: Access,
     /// Background tasks: epochs, stalled index builds, removal of dropped rows, sampling, automatic table moves, and
-    /// the maintenance of replication slots.
+    /// the maintenance of replication slots and sequence bounds.
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -186,6 +186,20 @@ impl storage::Database for Database {
 
     fn sequence_blocks(&self) -> &storage::SequenceBlocks {
         &self.inner.blocks
+    }
+
+    async fn raise_sequence_bound(&self, counter: u128, request: storage::BoundRequest) {
+        self.inner.raise_sequence_bound(counter, request).await;
+    }
+
+    async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error> {
+        let sets = Vec::from_iter(self.inner.known().map.complete());
+        Ok(self.inner.read_bounds(&sets, &[counter]).await?.pop().flatten())
+    }
+
+    fn has_lost_replica_set(&self) -> bool {
+        let (ended, intact) = (self.inner.coordinator.successions(), self.inner.intact_sets.read());
+        ended.iter().any(|ended| !intact.contains(&ended.set))
     }
 
     fn all(&self) -> Vec<(u32, String)> {

@@ -85,6 +85,11 @@ impl Sequence {
         Ok(sequence)
     }
 
+    /// Its name with its schema, quoted as `setval` needs it.
+    pub fn qualified_name(&self) -> String {
+        super::definition::qualified_name(&self.schema.name, &self.name)
+    }
+
     /// Takes over all options but the owner. Errors: 22023.
     pub fn alter(&mut self, options: &SequenceOptions) -> Result<(), Error> {
         let (was_least, was_most) = bounds(&self.ty)?;

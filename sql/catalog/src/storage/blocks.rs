@@ -41,6 +41,17 @@ impl Block {
     }
 }
 
+/// A request to raise the bound of a counter. Storage only compares bounds: a greater number is a later position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BoundRequest {
+    /// The caller waits for the replica sets whose bound is below this.
+    pub needed: u128,
+    /// A bound below this is raised.
+    pub threshold: u128,
+    /// The value that it is raised to.
+    pub target: u128,
+}
+
 impl SequenceBlocks {
     pub fn of(&self, counter: u128) -> Arc<Stock> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -11,7 +11,7 @@ use super::Placement;
 use super::changes::{self, CHUNKS, HISTORY, PLACE_OF_HISTORY, RECORDS};
 use super::system_rows::{
     BUILDS, COUNTERS, DEFAULTS, EPOCHS, FEED_HEAD, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS, PLACE_OF_BUILDS,
-    PLACE_OF_NOTIFICATIONS, REPLICATION_SLOTS,
+    PLACE_OF_NOTIFICATIONS, REPLICATION_SLOTS, SEQUENCE_BOUNDS,
 };
 use crate::catalog::{Catalog, Index, Table, split_entry_value};
 use crate::error::Error;
@@ -103,6 +103,7 @@ impl Extents {
             (DEFAULTS, Kind::Fixed(Placement::Duplicate)),
             (REPLICATION_SLOTS, Kind::Fixed(Placement::Duplicate)),
             (FEED_HEAD, Kind::Fixed(Placement::Duplicate)),
+            (SEQUENCE_BOUNDS, Kind::Fixed(Placement::Duplicate)),
             (RECORDS, Kind::Changes),
             (CHUNKS, Kind::Changes),
             (HISTORY, Kind::Fixed(PLACE_OF_HISTORY)),

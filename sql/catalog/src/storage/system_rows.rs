@@ -26,6 +26,7 @@ pub(super) const DEFAULTS: u32 = 21;
 /// The storage id of [`SystemRow::replication_slot`].
 pub const REPLICATION_SLOTS: u32 = 22;
 pub(super) const FEED_HEAD: u32 = 23;
+pub(super) const SEQUENCE_BOUNDS: u32 = 24;
 
 pub struct SystemRow {
     pub placement: Placement,
@@ -46,6 +47,11 @@ impl SystemRow {
     /// How often a counter was set; absent for never. In every replica set, like the catalog.
     pub fn epoch(counter: u128) -> SystemRow {
         SystemRow::new(Placement::Duplicate, EPOCHS, &counter.to_be_bytes())
+    }
+
+    /// A bound on the values that a counter has given out. Every replica set has its own, and they may differ.
+    pub fn sequence_bound(counter: u128) -> SystemRow {
+        SystemRow::new(Placement::Duplicate, SEQUENCE_BOUNDS, &counter.to_be_bytes())
     }
 
     /// How far the build of an index has come.

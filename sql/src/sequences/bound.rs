@@ -1,0 +1,84 @@
+//! The bound of a sequence: a value beyond all that were drawn, which survives the loss of the counter's replica set.
+//!
+//! Every replica set keeps one for each counter. A gateway raises them well ahead of the blocks that it takes, so they
+//! are rarely written, and a set that is down stays right until half of the headroom has been drawn.
+//!
+//! Within an epoch a bound only advances. `setval` and CYCLE begin a new epoch, whose bound replaces all earlier ones.
+
+use quorate_levels::Feature;
+
+use crate::catalog::Steps;
+use crate::storage::{BoundRequest, Database};
+
+/// The number of values by which a bound is raised beyond the counter. A recovery skips up to this many.
+const HEADROOM: i64 = 1 << 20;
+/// The headroom holds at least this many blocks of the size that CACHE requests.
+const HEADROOM_BLOCKS: i64 = 4;
+/// The headroom is at most one in this many of the values that remain, so that a recovery leaves most of them.
+const SHARE: i128 = 16;
+
+/// A position of a counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Bound {
+    pub(crate) epoch: u64,
+    pub(crate) value: i64,
+}
+
+/// The bits to flip in a value, so that later values of the sequence are greater as unsigned numbers.
+fn order_mask(steps: Steps) -> u64 {
+    if steps.increment > 0 { 1 << 63 } else { !(1 << 63) }
+}
+
+impl Bound {
+    fn encode(self, steps: Steps) -> u128 {
+        u128::from(self.epoch) << 64 | u128::from(self.value as u64 ^ order_mask(steps))
+    }
+
+    pub(crate) fn decode(stored: u128, steps: Steps) -> Bound {
+        Bound { epoch: (stored >> 64) as u64, value: (stored as u64 ^ order_mask(steps)) as i64 }
+    }
+
+    /// The request that keeps the stored bounds ahead of this position.
+    pub(super) fn request(self, steps: Steps) -> BoundRequest {
+        let end = if steps.increment > 0 { steps.max } else { steps.min };
+        let share = (i128::from(end) - i128::from(self.value)) / i128::from(steps.increment) / SHARE;
+        let most = HEADROOM.max(steps.cache.saturating_mul(HEADROOM_BLOCKS));
+        let headroom = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, most);
+        // The sum is within the sequence's range, though the product may not be.
+        let ahead = |count: i64| Bound { value: self.value.wrapping_add(count.wrapping_mul(steps.increment)), ..self };
+        let [needed, threshold, target] = [0, headroom / 2, headroom].map(|count| ahead(count).encode(steps));
+        BoundRequest { needed, threshold, target }
+    }
+}
+
+/// Raises the stored bounds, unless the grid may have a gateway that would not keep them.
+pub(super) async fn raise(database: &dyn Database, counter: u128, request: BoundRequest) {
+    if database.feature_level() >= Feature::SequenceBounds.level() {
+        database.raise_sequence_bound(counter, request).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bound_lies_ahead_in_step_with_the_sequence_and_leaves_most_of_its_range() {
+        for (min, max) in [(1, 3), (1, 32_767), (-1000, 1000), (i64::MIN, i64::MAX)] {
+            for increment in [1, -1, 7, -7, i64::MAX, i64::MIN] {
+                for (value, cache) in [(min, 1), (min + 1, i64::MAX), (max - 1, 1000), (max, 1)] {
+                    let steps = Steps { increment, min, max, cycle: false, cache };
+                    let position = Bound { epoch: 3, value };
+                    let BoundRequest { needed, threshold, target } = position.request(steps);
+                    assert!(needed <= threshold && threshold <= target, "{steps:?} at {value}");
+                    assert_eq!(Bound::decode(needed, steps), position);
+                    let skipped = i128::from(Bound::decode(target, steps).value) - i128::from(value);
+                    let left = i128::from(if increment > 0 { max } else { min }) - i128::from(value);
+                    assert!(skipped % i128::from(increment) == 0 && skipped.abs() <= left.abs() / 16);
+                    assert!(skipped.signum() * left.signum() >= 0, "{steps:?} at {value}");
+                    assert!([min, max].iter().all(|value| Bound { epoch: 4, value: *value }.encode(steps) > target));
+                }
+            }
+        }
+    }
+}
