@@ -270,13 +270,15 @@ fn backup_table(backups: &[pb::StoredBackup], zone: Zone) -> String {
     table::render(&[number("Epoch"), text("Time"), text("Kind")], &rows)
 }
 
-/// The lines about a backup in the question before a revival or an eviction.
+/// Compares a restore with the revival or eviction that the operator is about to confirm.
 pub(super) fn advice(backup: &pb::BackupAdvice, zone: Zone) -> String {
     format!(
-        "Restoring the backup of {} at {} may lose less. To restore it beside this database:\n  {}\n  If you continue, \
-         retention keeps that backup until you delete it with dbBackupDelete.\n",
-        zone.event(backup.time_ms),
+        "If you continue, you lose what is listed above and keep all other commits.\n\
+         A restore of the backup at {} instead loses every commit after {}, in all tables.\n  \
+         You can also continue, restore it beside this database, and copy the lost rows back:\n  {}\n  \
+         If you continue, retention keeps that backup until you delete it with dbBackupDelete.\n",
         backup.location,
+        zone.event(backup.time_ms),
         backup.command
     )
 }

@@ -250,7 +250,7 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
             set.instances.join(", ")
         );
         screen += &match (set.survivor.as_str(), set.complete_ms) {
-            ("", _) if loss.goes_back => String::new(),
+            ("", _) if loss.goes_back || loss.no_table_has_rows => String::new(),
             ("", _) => "  All its rows will be lost.\n".to_owned(),
             (survivor, 0) => format!("  The copy on {survivor} survives, and has never been written to.\n"),
             (survivor, complete) => format!(
@@ -284,6 +284,18 @@ fn loss(loss: &pb::Loss, zone: Zone) -> String {
     }
     if !loss.tables_message.is_empty() {
         screen += &format!("The rows could not be counted: {}\n", loss.tables_message);
+    }
+    if loss.no_table_has_rows {
+        screen += "No table has rows there, so none are lost and no restore is needed.\n";
+    }
+    if !loss.unbounded_sequences.is_empty() {
+        screen += &format!(
+            "These sequences may repeat values afterwards, until you move them on with setval: {}\n",
+            loss.unbounded_sequences.join(", ")
+        );
+    }
+    if !loss.sequences_message.is_empty() {
+        screen += &format!("The sequences could not be checked: {}\n", loss.sequences_message);
     }
     screen.extend(loss.backup.as_ref().map(|backup| super::backup::advice(backup, zone)));
     if !loss.silent.is_empty() {

@@ -13,7 +13,9 @@ use quorate_management::model::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse, SurvivingCopy, TransactionLocks};
 use quorate_management::service::survey::Survey;
-use quorate_management::service::{AdminService, BackupPort, BackupRun, Depth, Port, PortError, SetHashes};
+use quorate_management::service::{
+    AdminService, BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes,
+};
 use quorate_management::service::{LiveView, Unreachable};
 use quorate_proto::admin as pb;
 use quorate_proto::admin::AdminServer;
@@ -189,6 +191,10 @@ impl Port for Group {
     }
 
     async fn census(&self, _: &Database, _: u32) -> Result<Vec<pb::TableRows>, String> {
+        Err(alone().to_string())
+    }
+
+    async fn contents(&self, _: &Database, _: &LossScope) -> Result<SetContents, String> {
         Err(alone().to_string())
     }
 

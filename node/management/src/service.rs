@@ -8,6 +8,7 @@ mod backup;
 mod backup_lookup;
 mod caller;
 mod calls;
+mod contents;
 mod distribution;
 pub mod examine;
 pub mod failovers;
@@ -32,6 +33,7 @@ mod versions;
 
 pub use admin::{ACTIVE_TIMEOUT, AdminService};
 pub use caller::{AccessLevel, Caller};
+pub use contents::{LossScope, SetContents};
 pub use guard::Guarded;
 pub use live::{LiveView, SILENT, SlotReport, Unreachable};
 pub use port::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};

@@ -12,7 +12,7 @@ use quorate_management::model::{Database, SetId};
 use quorate_management::service::LiveView;
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
 use quorate_management::service::survey::Survey;
-use quorate_management::service::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};
+use quorate_management::service::{BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes};
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_platform::Socket;
 use quorate_proto::admin as pb;
@@ -285,6 +285,11 @@ impl Port for OperatorPort {
     async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
         known.census(set).await.map_err(|error| error.message.clone())
+    }
+
+    async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String> {
+        let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
+        known.contents(scope).await.map_err(|error| error.message.clone())
     }
 
     fn progress(&self, database: &Database) -> Option<Progress> {

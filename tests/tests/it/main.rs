@@ -85,6 +85,7 @@ mod schema_races;
 mod schemas;
 mod screens;
 mod searches;
+mod sequence_losses;
 mod shortcuts;
 mod sql_basics;
 mod staged;

@@ -8,10 +8,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_levels::Feature;
+use quorate_management::service::{LossScope, SetContents};
 use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Description, Distribution, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
+use quorate_sql::sequences::is_counted_in;
 use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
 use quorate_txn::distribution::{
@@ -43,6 +45,14 @@ fn failed(error: Error) -> TxnError {
 
 fn version_of(catalog: &CatalogRows) -> Result<VersionRow, TxnError> {
     VersionRow::decode(catalog.get(&VersionRow::key()).cloned()).map_err(failed)
+}
+
+/// The tables that store rows and are not duplicated, ordered by name.
+fn tables_in_slots(known: &CatalogSnapshot) -> Vec<&Table> {
+    let stored = known.catalog.tables().map(|table| &**table).filter(|it| it.has_storage() && !it.is_partitioned());
+    let mut tables: Vec<_> = stored.filter(|table| table.distribution != Distribution::Duplicate).collect();
+    tables.sort_by_cached_key(|table| table.display_name());
+    tables
 }
 
 #[async_trait]
@@ -175,14 +185,35 @@ impl Database {
         )
     }
 
+    /// The tables and sequences that depend on the sets which `scope` does not keep. Reads no table.
+    pub fn contents<'a>(&'a self, scope: &'a LossScope) -> BoxFuture<'a, Result<SetContents, Error>> {
+        Box::pin(async move {
+            let known = self.inner.refresh_catalog(scope.source).await?;
+            let is_lost = |slot| !scope.kept.contains(&known.map.owner(slot));
+            let loses_slots = known.map.slots().any(|(slot, _)| is_lost(slot));
+            let mut contents = SetContents::default();
+            for table in tables_in_slots(&known) {
+                match table.home {
+                    Some(slot) if is_lost(slot) => contents.whole_tables.push(table.display_name()),
+                    None if loses_slots => contents.hashed_tables.push(table.display_name()),
+                    _ => {}
+                }
+            }
+            let sequences = Vec::from_iter(known.catalog.sequences().filter(|it| is_counted_in(it, &is_lost)));
+            let counters = Vec::from_iter(sequences.iter().map(|sequence| sequence.counter));
+            let bounds = self.inner.read_bounds(&scope.bounds_in, &counters).await?;
+            let unbounded = sequences.iter().zip(bounds).filter(|(_, bound)| bound.is_none());
+            contents.unbounded_sequences = unbounded.map(|(sequence, _)| sequence.qualified_name()).collect();
+            contents.unbounded_sequences.sort_unstable();
+            Ok(contents)
+        })
+    }
+
     /// How many rows one set owns of each table that stores rows and is not duplicated.
     pub fn census(&self, set: SetId) -> BoxFuture<'_, Result<Vec<pb::TableRows>, Error>> {
         Box::pin(async move {
             let (known, until) = (self.inner.refresh_catalog(set).await?, Instant::now() + CENSUS_MAX);
-            let stored = known.catalog.tables().filter(|table| table.has_storage() && !table.is_partitioned());
-            let mut tables: Vec<_> = stored.filter(|table| table.distribution != Distribution::Duplicate).collect();
-            tables.sort_by_cached_key(|table| table.display_name());
-            let mut counted = Vec::new();
+            let (tables, mut counted) = (tables_in_slots(&known), Vec::new());
             for (done, table) in tables.iter().enumerate() {
                 let share = until.saturating_duration_since(Instant::now())
                     / u32::try_from(tables.len() - done).unwrap_or(u32::MAX);

@@ -63,15 +63,20 @@ fn remains_of(
     }
     let millis = |at: Timestamp| Millis::try_from(at.ms()).unwrap_or(Millis::MAX);
     let map = has.rows.remove(&table_key(MAP)).map(|row| Map::decode(&row)).transpose()?;
-    let mut tables = BTreeMap::new();
+    let (mut tables, mut sequences) = (BTreeMap::new(), Vec::new());
     for row in has.rows.values() {
-        if let Description::Table(table) = Description::decode(row)? {
-            let (name, version, storage_id) = (table.display_name(), table.version, table.storage_id);
-            tables.insert(table.id, StoredTable { name, version, storage_id });
+        match Description::decode(row)? {
+            Description::Table(table) => {
+                let (name, version, storage_id) = (table.display_name(), table.version, table.storage_id);
+                tables.insert(table.id, StoredTable { name, version, storage_id });
+            }
+            Description::Sequence(sequence) => sequences.push(sequence.qualified_name()),
+            _ => {}
         }
     }
     Ok(SurvivingCopy {
         tables,
+        sequences,
         map: map.map(|map| (map.routing, map.slots().map(|(_, owner)| owner).collect())),
         element,
         last,

@@ -301,12 +301,12 @@ impl<P: Port> AdminService<P> {
         Ok(pb::DbBackupReply { database: asked.database.clone(), stored, notes: found.notes, ..Default::default() })
     }
 
-    /// Adds the latest backup to the description of a loss, unless the surviving copies are newer.
+    /// Adds the latest backup to the description of a loss, unless the surviving copies are newer or no row is lost.
     pub(super) async fn with_backup_advice(
         &self,
         mut reply: pb::DbDistributeReply,
     ) -> Result<pb::DbDistributeReply, PortError> {
-        let Some(loss) = &mut reply.loss else { return Ok(reply) };
+        let Some(loss) = reply.loss.as_mut().filter(|loss| !loss.no_table_has_rows) else { return Ok(reply) };
         let model = self.port.read().await?;
         let database = model.existing(&reply.database)?;
         let identity = Some(DatabaseIdentity::of(&model, database));

@@ -384,11 +384,9 @@ impl<P: Port> pb::Admin for AdminService<P> {
         request: Request<pb::DbStatusRequest>,
     ) -> Result<Response<pb::DbStatusReply>, GrpcStatus> {
         let database = request.get_ref().database.clone();
+        let outages = self.outages(database.as_deref()).await;
         let answer = |model: &Model, live: &LiveView| {
-            let databases = match &database {
-                Some(name) => vec![status::database_status(model, name, live)?],
-                None => status::all_statuses(model, live)?,
-            };
+            let databases = status::statuses(model, database.as_deref(), live, &outages)?;
             Ok(pb::DbStatusReply { databases, stale: None, warnings: status::warnings(model, live) })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_status(request).await };

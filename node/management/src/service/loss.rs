@@ -9,6 +9,7 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::{AdminService, loaded};
+use super::contents::LossScope;
 use super::inquiry;
 use super::map_summary::{hosts, plan, slots_of};
 use super::messages::{InstanceRequest, InstanceResponse, SurvivingCopy};
@@ -64,7 +65,25 @@ impl<P: Port> AdminService<P> {
         if let Err(why) = self.count(model, database, evicted, &mut loss).await {
             loss.tables_message = why;
         }
+        if let Err(why) = self.add_contents(model, database, evicted, &mut loss).await {
+            loss.sequences_message = why;
+        }
         loss
+    }
+
+    /// Says whether any table has rows in the lost sets, and names the sequences that may repeat values.
+    async fn add_contents(
+        &self,
+        model: &Model,
+        database: &Database,
+        lost: &[SetId],
+        loss: &mut pb::Loss,
+    ) -> Result<(), String> {
+        let scope = LossScope::of(model, database, lost).ok_or("no replica set is available")?;
+        let contents = self.port.contents(database, &scope).await?;
+        loss.no_table_has_rows = contents.has_no_tables();
+        loss.unbounded_sequences = contents.unbounded_sequences;
+        Ok(())
     }
 
     /// Evicted sets that work are counted. Hashed tables fill all slots alike, so a set that works tells what the
@@ -156,6 +175,11 @@ impl<P: Port> AdminService<P> {
             set.gaps = gaps(database, model.elements[&copy.element].set, copy, &remains);
         }
         if !is_confirmed(database, &lost, &wish.confirmed) {
+            if self.add_contents(&model, database, &lost, &mut loss).await.is_err() {
+                // No bound can be read, so all sequences that the copies know are at risk.
+                let names = BTreeSet::from_iter(survivors.iter().flat_map(|copy| &copy.sequences));
+                loss.unbounded_sequences = names.into_iter().cloned().collect();
+            }
             return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.shown(&model, name)? });
         }
         self.steer(name, change).await?;

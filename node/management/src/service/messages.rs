@@ -92,6 +92,9 @@ pub struct SurvivingCopy {
     pub forgotten_ms: Millis,
     /// Its tables, by their ids.
     pub tables: BTreeMap<u32, StoredTable>,
+    /// The names of its sequences, with their schemas. Release 0.4 sends none.
+    #[serde(default)]
+    pub sequences: Vec<String>,
     /// Its distribution map, unless that is the first: a number that rises with every change, and the set of each slot.
     pub map: Option<(u64, Vec<SetId>)>,
 }

@@ -8,6 +8,7 @@ use quorate_proto::admin as pb;
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
+use super::contents::{LossScope, SetContents};
 use super::live::LiveView;
 use super::messages::{InstanceRequest, InstanceResponse};
 use super::survey::Survey;
@@ -142,6 +143,13 @@ pub trait Port: BackupPort + Send + Sync + 'static {
         database: &Database,
         set: SetId,
     ) -> impl Future<Output = Result<Vec<pb::TableRows>, String>> + Send;
+
+    /// The tables and sequences that depend on the replica sets which `scope` does not keep.
+    fn contents(
+        &self,
+        database: &Database,
+        scope: &LossScope,
+    ) -> impl Future<Output = Result<SetContents, String>> + Send;
 
     /// How far this instance has brought the database towards its goal.
     fn progress(&self, database: &Database) -> Option<distribution::Progress>;

@@ -3,15 +3,19 @@
 //! The model lags by one Raft round. An element on an unreachable instance is shown as `down` at once. The live view
 //! only ever makes a status worse. The client does the rendering.
 
+mod outage;
 mod verdict;
 mod view;
 
+use std::collections::BTreeMap;
+
 use quorate_proto::admin as pb;
 
+pub(super) use self::outage::{Outage, lost_sets};
 use self::view::{DatabaseView, ObservedElement};
 use super::live::{LiveView, SlotReport};
 use crate::commands::Refused;
-use crate::model::{Database, Event, Instance, Millis, Model};
+use crate::model::{Database, DatabaseNumber, Event, Instance, Millis, Model};
 
 /// The warnings about the grid as a whole.
 #[must_use]
@@ -71,29 +75,39 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
     warnings
 }
 
-/// The status of one database.
+/// The status of one database. It names no tables.
 ///
 /// # Errors
 /// When there is no grid or no such database.
 pub fn database_status(model: &Model, name: &str, live: &LiveView) -> Result<pb::DatabaseStatus, Refused> {
-    if model.grid.is_none() {
-        return Err(Refused::NoGrid);
-    }
-    let database = model.database(name).ok_or_else(|| Refused::NoDatabase(name.to_owned()))?;
-    Ok(DatabaseView { model, live, database }.status())
+    statuses(model, Some(name), live, &BTreeMap::new())?.pop().ok_or_else(|| Refused::NoDatabase(name.to_owned()))
 }
 
-/// The status of every database, by name.
+/// The status of every database, by name. It names no tables.
 ///
 /// # Errors
 /// When there is no grid.
 pub fn all_statuses(model: &Model, live: &LiveView) -> Result<Vec<pb::DatabaseStatus>, Refused> {
+    statuses(model, None, live, &BTreeMap::new())
+}
+
+/// The status of the database with this name, or of all. Fails if there is no grid or no such database.
+pub(super) fn statuses(
+    model: &Model,
+    name: Option<&str>,
+    live: &LiveView,
+    outages: &BTreeMap<DatabaseNumber, Outage>,
+) -> Result<Vec<pb::DatabaseStatus>, Refused> {
     if model.grid.is_none() {
         return Err(Refused::NoGrid);
     }
-    let mut databases: Vec<&Database> = model.databases.values().collect();
+    let mut databases: Vec<&Database> = match name {
+        Some(name) => vec![model.database(name).ok_or_else(|| Refused::NoDatabase(name.to_owned()))?],
+        None => model.databases.values().collect(),
+    };
     databases.sort_by(|left, right| left.name.cmp(&right.name));
-    Ok(databases.into_iter().map(|database| DatabaseView { model, live, database }.status()).collect())
+    let status = |database: &Database| DatabaseView { model, live, database }.status(outages.get(&database.number));
+    Ok(databases.into_iter().map(status).collect())
 }
 
 /// The grid and its instances.
@@ -169,7 +183,9 @@ pub fn instance_row(model: &Model, instance: &Instance, live: &LiveView) -> pb::
 }
 
 impl<'a> DatabaseView<'a> {
-    fn status(&self) -> pb::DatabaseStatus {
+    fn status(&self, outage: Option<&Outage>) -> pb::DatabaseStatus {
+        // Other sets may have failed or returned since the catalog was read.
+        let contents = outage.filter(|outage| outage.sets == self.lost_sets()).map(|outage| &outage.contents);
         let seen: Vec<ObservedElement<'a>> =
             self.model.elements_of(self.database.number).map(|element| self.see(element)).collect();
         let sets = self.sets(&seen);
@@ -196,12 +212,13 @@ impl<'a> DatabaseView<'a> {
             heard_sequence: self.live.heard_sequence,
             health: verdict.health.to_owned(),
             verdict: verdict.text,
-            next_steps: verdict.next_steps.into_iter().chain(self.restore_advice()).collect(),
-            warnings: self
-                .database
-                .backups
-                .warnings(self.live.now_ms)
+            next_steps: verdict.next_steps.into_iter().chain(self.restore_advice(contents)).collect(),
+            unavailable_tables: contents.map(|it| it.whole_tables.clone()).unwrap_or_default(),
+            partly_unavailable_tables: contents.map(|it| it.hashed_tables.clone()).unwrap_or_default(),
+            warnings: contents
                 .into_iter()
+                .flat_map(|contents| self.table_warnings(contents))
+                .chain(self.database.backups.warnings(self.live.now_ms))
                 .chain(self.model.backup_warnings(self.database))
                 .chain(self.without_epochs())
                 .chain(slots.iter().filter_map(SlotReport::warning))

@@ -12,6 +12,7 @@ use tokio_postgres::NoTls;
 use super::{destroy, job, reply, taken};
 use crate::distribution::refused;
 use crate::doors::secured;
+use crate::losses::last_resort;
 
 const FAMILY: &str = "CREATE TABLE parent (id int PRIMARY KEY); \
     CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent); \
@@ -91,6 +92,45 @@ async fn the_backup_before_an_eviction_is_advised_and_kept_until_it_is_deleted()
     refused(&grid, &format!("{delete} -all"), "Error 57").await;
     assert_eq!(reply(&grid, &format!("{delete} -before 2200-01-01T00:00")).await.stored, kept);
     grid.admin().must(&format!("dbBackup demo -to {location} -verify")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_advised_only_if_a_table_has_rows_in_the_lost_replica_set() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let (home, second, third) = (grid.leader(1).await, grid.leader(2).await, grid.leader(3).await);
+    grid.session(home).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+    let mut at_home = grid.session(home);
+    at_home.batch("CREATE TABLE invoice (id serial PRIMARY KEY); INSERT INTO invoice DEFAULT VALUES").await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    grid.admin().must(&format!("dbBackup demo -to {}", folder.path().display())).await;
+    grid.lose(third);
+    at_home.batch("INSERT INTO invoice SELECT FROM generate_series(1, 100)").await.unwrap();
+
+    let evict = last_resort(&grid).await;
+    let asked = grid.admin().run(&Vec::from_iter(evict.split(' '))).await;
+    assert!(asked.err.contains("No table has rows there") && !asked.err.contains("dbRestore"), "{asked:?}");
+    eventually("dbStatus advises no restore", SETTLE, async || {
+        let screen = grid.admin().run(&["dbStatus", "demo"]).await.done()?;
+        ensure!(screen.contains("no table has rows in replica set 3") && !screen.contains("dbRestore"), "{screen}");
+        Ok(())
+    })
+    .await;
+    grid.admin().must(&format!("{evict} -yes")).await;
+    assert_eq!(at_home.number("SELECT count(*) FROM invoice").await.unwrap(), 101);
+
+    at_home.batch("CREATE TABLE visit (id int PRIMARY KEY) DISTRIBUTE BY HASH (id)").await.unwrap();
+    grid.session(second).batch("SELECT count(*) FROM visit").await.unwrap();
+    grid.lose(home);
+    warnings(&grid, "the tables are named", |text| {
+        text.starts_with("tables that are unavailable: invoice\ntables that are partly unavailable: visit")
+    })
+    .await;
+    let evict = last_resort(&grid).await;
+    let asked = grid.admin().run(&Vec::from_iter(evict.split(' '))).await;
+    for screen in [asked.err, grid.admin().must("dbStatus demo").await] {
+        assert!(screen.contains("instead loses every commit") && screen.contains("dbRestore demo"), "{screen}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

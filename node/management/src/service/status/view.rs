@@ -4,7 +4,7 @@ use quorate_proto::admin as pb;
 
 use crate::model::durability::{Epoch, Phase};
 use crate::model::lifecycle::{Status, Target};
-use crate::model::{Database, Element, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
+use crate::model::{Database, Element, ElementNumber, InstanceNumber, Millis, Model, SetId};
 use crate::planning::repair::{LOST_FILES, will_be_replaced};
 use crate::service::live::LiveView;
 
@@ -27,19 +27,6 @@ pub(super) struct ObservedElement<'a> {
 }
 
 impl<'a> DatabaseView<'a> {
-    /// Names the latest backup if a replica set has lost its majority.
-    pub(super) fn restore_advice(&self) -> Option<String> {
-        let (job, _) = self.database.backups.sources().max_by_key(|(_, current_ms)| *current_ms)?;
-        let is_lost = |set: &ReplicaSet| {
-            let voters = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
-            voters.count() * 2 <= set.members.len()
-        };
-        (self.database.target >= Target::Loaded && self.database.sets.iter().any(is_lost)).then(|| {
-            let command = job.wish.place.restore_command(&self.database.name);
-            format!("if the missing copies do not return, restoring the backup may lose less: {command}")
-        })
-    }
-
     /// A warning if epochs fail although all sets are there.
     pub(super) fn without_epochs(&self) -> Option<String> {
         let first = self.database.sets.iter().map(|set| set.id).min()?;
