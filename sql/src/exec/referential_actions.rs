@@ -158,9 +158,8 @@ impl<'c> Actions<'c> {
             None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
         let found = children(step.link, &step.old, purpose, context, transaction).await?;
-        // Statement triggers fire even without children. A partitioned table has a step of its own for that.
-        let Link { child, key, .. } = step.link;
-        if found.is_empty() && (child.triggers.is_empty() || child.inherited_from(key.id).is_some()) {
+        // Statement triggers fire even without children, and for the columns of all steps.
+        if found.is_empty() && step.declaring_table(&context.catalog).triggers.is_empty() {
             return Ok(());
         }
         if let Some((_, first)) = found.first().filter(|_| enough.is_some_and(|enough| found.len() >= enough)) {
