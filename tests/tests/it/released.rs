@@ -5,6 +5,7 @@
 mod bootstrap;
 mod corrections;
 mod migration;
+mod sequences;
 
 use std::path::Path;
 

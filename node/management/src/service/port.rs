@@ -9,6 +9,7 @@ use quorate_proto::admin as pb;
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
+use super::contents::{LossScope, SetContents};
 use super::live::LiveView;
 use super::messages::{InstanceRequest, InstanceResponse};
 use super::survey::Survey;
@@ -125,6 +126,13 @@ pub trait Port: BackupPort + 'static {
 
     /// How many rows of each table that is spread over the sets are owned by one that works, within a few seconds.
     async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String>;
+
+    /// The tables and sequences that depend on the replica sets which `scope` does not keep.
+    fn contents(
+        &self,
+        database: &Database,
+        scope: &LossScope,
+    ) -> impl Future<Output = Result<SetContents, String>> + Send;
 
     /// How far this instance has brought the database towards its goal.
     fn progress(&self, database: &Database) -> Option<distribution::Progress>;
