@@ -99,8 +99,6 @@ pub struct SessionTransaction {
     has_lock_modes: bool,
     /// See [`StatementOptions::strict_locks`].
     strict_locks: bool,
-    /// The sets in which FOR UPDATE has locked rows against new children.
-    explicitly_locked: Vec<SetId>,
     /// The sets and storage ids of the parent tables that foreign key checks have locked as a whole.
     locked_parents: Vec<(SetId, u32)>,
     /// The running statement is the whole transaction, and is not a retry.
@@ -149,7 +147,7 @@ impl SessionTransaction {
     ) -> Self {
         let age = txn.age();
         let known = database.known();
-        let has_lock_modes = queues && database.feature_level() >= Feature::RowLockModes.level();
+        let has_lock_modes = txn.has_tenures();
         let has_table_locks =
             queues && access == Access::Open && database.feature_level() >= Feature::TableLocks.level();
         Self {
@@ -178,7 +176,6 @@ impl SessionTransaction {
             queues,
             has_lock_modes,
             strict_locks: false,
-            explicitly_locked: Vec::new(),
             locked_parents: Vec::new(),
             is_first_attempt: false,
             shortcut: None,
@@ -553,10 +550,6 @@ impl Transaction for SessionTransaction {
         self.guard(entries).await
     }
 
-    fn rely_on_explicit_locks(&mut self) {
-        self.explicitly_locked.iter().for_each(|set| self.txn.rely_on_removal_locks(*set));
-    }
-
     async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
         self.txn.read_as_of(None);
         self.probe_keys(keys).await
@@ -569,7 +562,7 @@ impl Transaction for SessionTransaction {
         }
         for set in self.sets(placement).await? {
             self.tables.log.ranges.push((set, Span::range(range.start.clone(), range.end.clone())));
-            self.txn.lock_range(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
+            self.txn.lock_range_explicitly(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
             self.writes_in(set);
         }
         Ok(())

@@ -50,6 +50,7 @@ pub const RULES: &[&str] = &[
     "rule.read_again",
     "rule.view",
     "rule.newer",
+    "rule.explicit_locks",
 ];
 
 /// What an armed point does.

@@ -131,6 +131,12 @@ pub trait Sets: Send + Sync {
         None
     }
 
+    /// Whether an instance's process appears to have ended, as opposed to being slow or cut off. It may be wrong.
+    fn is_process_gone(&self, instance: u32) -> bool {
+        let _ = instance;
+        false
+    }
+
     /// The sets that have ended, as far as this instance knows, in the order in which that was decided.
     fn successions(&self) -> Vec<Succession> {
         Vec::new()

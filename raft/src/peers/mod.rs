@@ -413,7 +413,7 @@ impl Peers {
     }
 
     /// Connects to a peer if no connection to it was wanted so far.
-    pub(crate) fn dial(&self, instance: InstanceId) {
+    pub fn dial(&self, instance: InstanceId) {
         // An instance without an address is no peer any more.
         drop(self.link(instance, Class::Consensus));
     }

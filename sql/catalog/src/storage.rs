@@ -358,8 +358,6 @@ pub trait Transaction: Send {
         let _ = entries;
         Ok(false)
     }
-    /// Below SERIALIZABLE, makes the commit fail if a FOR UPDATE lock taken so far has been lost with its leader.
-    fn rely_on_explicit_locks(&mut self) {}
     /// At READ COMMITTED, waits for those who may be deleting these keys, and reads the newest values without locking
     /// or validating them. `None` if the transaction cannot.
     async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {

@@ -76,10 +76,6 @@ pub(super) async fn children(
         };
         search.scan(mode, transaction).await?
     };
-    // The client may have seen no children under FOR UPDATE, and a lost lock may have let these in since.
-    if matches!(purpose, Purpose::Change { .. }) && !found.is_empty() {
-        transaction.rely_on_explicit_locks();
-    }
     // A child that another transaction is deleting is waited for.
     if matches!(purpose, Purpose::Refuse { .. })
         && !found.is_empty()

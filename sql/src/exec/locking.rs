@@ -185,7 +185,9 @@ async fn lock_table(
     }
     let if_locked = if waits { IfLocked::Wait } else { IfLocked::Fail };
     let strength = if shared { LockStrength::Share } else { LockStrength::NoKeyUpdate };
-    transaction.get(&keys, ReadMode::Lock(RowLock { strength, if_locked, ..RowLock::EXCLUSIVE })).await?;
+    // A dump reads one snapshot, which stays right without the lock.
+    let lock = RowLock { strength, if_locked, is_explicit: !only_reads, ..RowLock::EXCLUSIVE };
+    transaction.get(&keys, ReadMode::Lock(lock)).await?;
     // Where queries take no table locks, a dump does not hold up DDL either. It reads one snapshot.
     if !only_reads && mode != TableLock::RowExclusive {
         transaction.lock_table(table, mode, waits).await?;

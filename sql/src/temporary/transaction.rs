@@ -160,10 +160,6 @@ impl Transaction for TemporaryTransaction {
         if has_temporary(entries) { Ok(false) } else { self.inner.guard_entries(entries).await }
     }
 
-    fn rely_on_explicit_locks(&mut self) {
-        self.inner.rely_on_explicit_locks();
-    }
-
     async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
         if has_temporary(keys) { Ok(None) } else { self.inner.await_removals(keys).await }
     }

@@ -19,12 +19,19 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                 RetryCause::Deadlock => "deadlock detected",
                 RetryCause::Newer => "could not serialize access due to concurrent update",
                 RetryCause::LeaderChanged => "the leader of a replica set changed during the transaction",
+                RetryCause::LockLost => "the transaction may have lost a row or table lock that it had taken",
                 RetryCause::Doomed => {
                     "the transaction must be rolled back, because of a failure while its \
                      writes were being streamed"
                 }
             };
             let mut detail = String::from("TT005: the transaction was not committed");
+            if cause == RetryCause::LockLost {
+                detail.push_str(
+                    ", because another transaction may have held the lock. Locks are lost when the leader of a \
+                     replica set fails, or when the session's instance stalls or is cut off",
+                );
+            }
             if let Some(key) = key {
                 detail.push_str(&format!("; it conflicted on {}", describe(&key, catalog)));
             }

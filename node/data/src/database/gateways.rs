@@ -26,7 +26,7 @@ pub(super) const TABLE_LOCKS_TAG: u8 = 0x70;
 pub(crate) const SEQUENCE_TAG: u8 = 0x71;
 
 /// The timeout of a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a catalog change waits for the gateways to acknowledge it.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause before an announcement that must arrive is sent again.

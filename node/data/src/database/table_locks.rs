@@ -3,12 +3,14 @@
 //!
 //! A writer records its [`Usage`] of a table at its own gateway alone, which costs no message. DDL and LOCK TABLE place
 //! a [`Block`] at every gateway. Correctness does not depend on these locks: if one is lost, or a gateway does not
-//! respond, catalog validation (rule 14) fails the writer.
+//! respond, catalog validation (rule 14) fails the writer. LOCK TABLE also holds locks at the leaders, and
+//! [`revocation`] covers the one mode that those do not enforce completely.
 //!
 //! This file has one gateway's lock table. [`holder`] acquires locks for a transaction, and [`waits`] looks at all
 //! gateways to find deadlocks and abandoned blocks.
 
 mod holder;
+mod revocation;
 #[cfg(test)]
 mod simulation;
 mod waits;

@@ -98,7 +98,7 @@ impl Schema for Database {
                 tokio::time::sleep(LOSS_POLL_INTERVAL).await;
             }
         };
-        let policy = WaitPolicy { timeout: None, yields: true };
+        let policy = WaitPolicy { timeout: None, yields: true, outlasts_stalls: false };
         // Without the block, the writers fail validation.
         tokio::select! {
             _ = holder.block([(ALL_TABLES, Block::All)].into(), policy) => {}

@@ -398,6 +398,15 @@ impl Sets for Router {
         self.ask_batch(instance, requests).await
     }
 
+    fn is_process_gone(&self, instance: InstanceId) -> bool {
+        if instance == self.own {
+            return false;
+        }
+        // A gateway that shares no replica set with this instance may never have been called from here.
+        self.peers.dial(instance);
+        self.peers.has_ended(instance)
+    }
+
     fn successions(&self) -> Vec<Succession> {
         self.successions.read().clone()
     }

@@ -125,6 +125,7 @@ impl storage::Database for Database {
         let txn = self.inner.coordinator.begin(Options {
             queues,
             batches: self.inner.feature_level() >= Feature::BatchedRequests.level(),
+            tenures: queues && self.inner.feature_level() >= Feature::RowLockModes.level(),
             age_of: options.age_of,
             id: options.id.clone(),
             ..Options::default()

@@ -141,13 +141,9 @@ impl SessionTransaction {
         }
         let is_seen = is_seen && !keys.iter().any(|(_, key)| is_system_key(key));
         let only_rows = how.only_rows && is_seen && self.has_lock_modes && self.weak.is_some();
-        let mut locking = Locking { mode: self.lock_mode(how.strength), only_rows, ..Locking::default() };
+        let is_explicit = how.is_explicit && self.has_lock_modes;
+        let mut locking = Locking { mode: self.lock_mode(how.strength), only_rows, is_explicit, ..Locking::default() };
         let mut by_set = self.by_set(keys, true).await?;
-        for (set, _) in by_set.iter().filter(|_| how.is_explicit && only_rows && locking.mode == LockMode::Removal) {
-            if !self.explicitly_locked.contains(set) {
-                self.explicitly_locked.push(*set);
-            }
-        }
         // A consistent lock order avoids deadlocks.
         by_set.sort_unstable_by_key(|(set, _)| *set);
         let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);

@@ -65,7 +65,7 @@ impl SessionTransaction {
                 !self.partial.allowed && self.txn.begin_by_lease(set)
             }
             (Some(Shortcut::Optimism), Some(set), ReadMode::Lock(how), [(_, key)])
-                if !how.is_shared() && how.if_locked == IfLocked::Wait =>
+                if !how.is_shared() && !how.is_explicit && how.if_locked == IfLocked::Wait =>
             {
                 let mode = self.lock_mode(how.strength);
                 let is_taken = self.try_optimism() && self.txn.begin_optimistically(set);

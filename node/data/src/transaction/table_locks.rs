@@ -364,7 +364,8 @@ impl SessionTransaction {
             return Ok(());
         }
         let block = if mode == TableLock::AccessExclusive { Block::AllAndReaders } else { Block::Writes };
-        self.holder().block([(table, block)].into(), WaitPolicy { timeout, yields: false }).await.map_err(self.fail())
+        let policy = WaitPolicy { timeout, yields: false, outlasts_stalls: block == Block::AllAndReaders };
+        self.holder().block([(table, block)].into(), policy).await.map_err(self.fail())
     }
 
     /// See [`quorate_sql::storage::Transaction::lock_as_reader`].
@@ -410,7 +411,8 @@ impl SessionTransaction {
             blocks.insert(UNPLANNED_TABLES, Block::AllAndReaders);
         }
         // A transaction without statements is the grid's own work, or ends an online change.
-        let policy = WaitPolicy { timeout: self.lock_timeout, yields: self.tables.yields || !self.has_level };
+        let yields = self.tables.yields || !self.has_level;
+        let policy = WaitPolicy { timeout: self.lock_timeout, yields, outlasts_stalls: false };
         if policy.yields && !self.holder().has_blocks() {
             // Its commit needs every set. The users of sound sets must not wait while it finds out that one is down.
             Box::pin(self.database.coordinator.standings(&self.complete())).await.map_err(self.fail())?;

@@ -22,7 +22,7 @@ pub struct Config {
     pub follower_lag: Duration,
     /// How long a set may take to freeze for a cut before the others are thawed again.
     pub freeze_patience: Duration,
-    /// Between two signs of life to a set where locks are held; leaders drop the locks of a gateway silent for 500 ms.
+    /// Between two signs of life to a set where locks are held. Leaders drop the locks of a silent gateway.
     pub heartbeat: Duration,
     /// Between two signs of life to every other set; they carry the watermark and the oldest snapshot.
     pub heartbeat_idle: Duration,
@@ -86,8 +86,8 @@ pub struct Breaks {
     pub lock_order: bool,
     /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30).
     pub scanned: bool,
-    /// Commit again without validating the rows of lost key shares (rule 31).
-    pub key_shares: bool,
+    /// Commit although an explicit lock was lost, if its row is unchanged (rule 33).
+    pub explicit_locks: bool,
 }
 
 impl Default for Config {
@@ -114,6 +114,7 @@ impl Default for Config {
                 read_again: breaks("rule.read_again"),
                 view: breaks("rule.view"),
                 newer: breaks("rule.newer"),
+                explicit_locks: breaks("rule.explicit_locks"),
                 ..Breaks::default()
             },
         }

@@ -23,6 +23,8 @@ pub enum RetryCause {
     Newer,
     /// The leader changed, or a participant lost patience and had it aborted.
     LeaderChanged,
+    /// An explicit lock was lost, or may have been, so another transaction may have held it.
+    LockLost,
     /// Writes were lost on their way to be staged at a replica set, or may have been.
     Doomed,
 }

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::spans::{SPANS_SEARCHED_MAX, SPANS_SMALL, SpanSet};
-use crate::clock::Timestamp;
 use crate::protocol::{LockClaims, LockMode, LockRelease, Search, Span, Tenure, is_system_key};
 
 /// A longer log is made permanent.
@@ -30,8 +29,8 @@ enum Entry {
     Guard(Bytes),
     /// A request that may have locked a key.
     Requested(Bytes, LockMode),
-    /// The first lock for removal.
-    RemovalTenure,
+    /// The first explicit lock.
+    ExplicitTenure,
 }
 
 impl Entry {
@@ -61,14 +60,10 @@ pub(crate) struct ReadSet {
     unclaimed: BTreeSet<Bytes>,
     unclaimed_bytes: usize,
     guards: BTreeSet<Bytes>,
-    /// The tenure that the commit relies on.
+    /// The tenure of the guards and the unclaimed key shares.
     pub(crate) tenure: Option<Tenure>,
-    /// The oldest snapshot at which a client was shown a row under a key share.
-    key_shared_since: Option<Timestamp>,
-    /// The tenure in which the first row was locked for removal.
-    removal_tenure: Option<Tenure>,
-    /// The commit relies on that tenure too.
-    pub(crate) relies_on_removals: bool,
+    /// The tenure in which the oldest explicit lock was granted that the transaction has not released.
+    explicit_tenure: Option<Tenure>,
 }
 
 impl ReadSet {
@@ -161,25 +156,9 @@ impl ReadSet {
         }
     }
 
-    /// Has the commit rely on the key shares of a response. An older tenure stays, since its loss must be noticed.
-    pub(crate) fn rely_on_key_shares(&mut self, tenure: Option<Tenure>, snapshot: Timestamp) {
-        self.tenure = self.tenure.or(tenure);
-        self.key_shared_since = Some(self.key_shared_since.map_or(snapshot, |since| since.min(snapshot)));
-    }
-
     /// Whether the commit relies on locks that no validation can replace.
     pub(crate) fn needs_locks(&self) -> bool {
-        !self.guards.is_empty()
-            || self.has_unclaimed_key_shares()
-            || (self.relies_on_removals && self.removal_tenure.is_some())
-    }
-
-    /// Stops relying on the tenure, and adds the rows of its key shares to the reads. Returns their spans, and the
-    /// snapshot from which they must be unchanged.
-    pub(crate) fn read_key_shares(&mut self) -> Option<(Timestamp, Vec<Span>)> {
-        let since = self.tenure.take().and(self.key_shared_since.take())?;
-        self.key_shares.iter().for_each(|key| self.permanent.point(key.clone()));
-        Some((since, self.key_shares.iter().cloned().map(Span::key).collect()))
+        !self.guards.is_empty() || self.has_unclaimed_key_shares() || self.explicit_tenure.is_some()
     }
 
     /// Whether some key share rests on the tenure alone.
@@ -198,21 +177,25 @@ impl ReadSet {
         }
     }
 
-    pub(crate) fn locked_for_removal(&mut self, tenure: Tenure) {
-        if self.removal_tenure.is_none() {
-            self.removal_tenure = Some(tenure);
-            self.add(false, Entry::RemovalTenure);
+    /// Makes the commit rely on the tenure of an explicit lock. An older tenure stays, since its loss must be noticed.
+    pub(crate) fn locked_explicitly(&mut self, tenure: Tenure) {
+        if self.explicit_tenure.is_none() {
+            self.explicit_tenure = Some(tenure);
+            self.add(false, Entry::ExplicitTenure);
         }
     }
 
-    /// Whether the commit relies on locks here.
+    pub(crate) fn explicit_tenure(&self) -> Option<Tenure> {
+        self.explicit_tenure
+    }
+
+    /// Whether there are key shares or guards.
     pub(crate) fn has_claims(&self) -> bool {
         !self.key_shares.is_empty() || !self.guards.is_empty() || self.has_unclaimed_key_shares()
     }
 
     pub(crate) fn claims(&self) -> LockClaims {
-        let tenures =
-            [self.tenure.filter(|_| self.has_claims()), self.removal_tenure.filter(|_| self.relies_on_removals)];
+        let tenures = [self.tenure.filter(|_| self.has_claims()), self.explicit_tenure];
         // If they differ, the older one has ended and the commit must fail.
         let tenure = tenures.into_iter().flatten().min_by_key(|tenure| (tenure.term, tenure.number));
         LockClaims { tenure, key_shares: self.key_shares.iter().cloned().collect() }
@@ -253,7 +236,7 @@ impl ReadSet {
             Entry::Read(Span { start, end: Some(end) }) => self.permanent.range(start, end),
             Entry::Read(Span { start, end: None }) => self.permanent.point(start),
             Entry::Locked(key) => self.permanent.locked(key),
-            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Requested(..) | Entry::RemovalTenure => {}
+            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Requested(..) | Entry::ExplicitTenure => {}
         }
     }
 
@@ -295,7 +278,7 @@ impl ReadSet {
         for entry in self.take_newest() {
             match entry {
                 Entry::Read(_) => {}
-                Entry::RemovalTenure => (self.removal_tenure, self.relies_on_removals) = (None, false),
+                Entry::ExplicitTenure => self.explicit_tenure = None,
                 Entry::KeyShare(key) => {
                     self.key_shares.remove(&key);
                     self.key_share_bytes -= key.len();

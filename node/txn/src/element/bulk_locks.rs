@@ -127,9 +127,13 @@ fn has_stagers(state: &State, txn: TxnId, range: &Span) -> bool {
         .any(|(by, staged)| *by != txn && range.overlaps(&Span::range(staged.first.clone(), next_key(&staged.last))))
 }
 
-/// Whether another transaction may be about to write in the range: staged, prepared, or in flight.
+/// Whether another transaction may be about to write in the range (staged, prepared, or in flight), or is prepared and
+/// may have lost a lock there.
 fn has_writers(state: &mut State, txn: TxnId, range: &Span) -> bool {
-    if has_stagers(state, txn, range) || state.intents.writer_in(range, Some(txn)).is_some() {
+    if has_stagers(state, txn, range)
+        || state.intents.writer_in(range, Some(txn)).is_some()
+        || state.lockless_holder(txn, range).is_some()
+    {
         return true;
     }
     let leader = leader(state);

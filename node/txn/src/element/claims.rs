@@ -135,6 +135,13 @@ impl Claims {
         reader.map(|txn| self.owned(key, txn))
     }
 
+    /// The transactions that hold a key of the span as read. One may appear several times.
+    pub(crate) fn readers_in<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = TxnId> + 'a {
+        let points = self.points.range((span.start.clone(), TxnId(0))..).take_while(|(key, _)| span.contains(key));
+        let ranges = self.ranges.iter().filter(|(range, _)| range.overlaps(span));
+        points.map(|(_, txn)| *txn).chain(ranges.map(|(_, txn)| *txn))
+    }
+
     /// Spans within `[first, last]` that other transactions hold as read.
     pub(crate) fn reads_within(&self, first: &Bytes, last: &Bytes, except: TxnId) -> Vec<(Span, TxnId)> {
         let mut found = Vec::new();

@@ -80,7 +80,8 @@ impl ReplicaSet {
             let may_end = |txn| {
                 leader.flight_claims.claims(txn) || state.prepared.get(&txn).is_some_and(|prepared| prepared.is_decided)
             };
-            leader.locks.export(|txn| !may_end(txn))
+            // A lockless transaction has only its key shares here, which must not pass for all its locks.
+            leader.locks.export(|txn| !may_end(txn) && !leader.lockless.contains(&txn))
         };
         (!locks.is_empty()).then(|| postcard::to_stdvec(&LockExport { term, last, locks }).ok())?.map(Bytes::from)
     }

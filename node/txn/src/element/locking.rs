@@ -80,22 +80,27 @@ impl ReplicaSet {
             self.give(proof, safe.term).await?;
         }
         // Locks that were dropped during this request must not count for the tenure that began afterwards.
-        let tenure = self.tenure(txn)?;
-        if matches!(mode, LockMode::KeyShare | LockMode::Guard) {
+        let tenure = {
+            let mut leader = self.leading()?;
+            let term = leader.term;
+            let tenure = leader.locks.tenure(txn, term);
             let is_locked = |(at, _): &(usize, &Bytes)| {
                 !options.reads.is_empty()
                     || rows.get(*at).is_some_and(|row| row.is_some() && !(options.only_rows && is_absent(row)))
             };
-            let leader = self.leading()?;
-            let is_held = |key| {
-                if mode == LockMode::Guard { leader.locks.guards(txn, key) } else { leader.locks.holds(txn, key, mode) }
+            let is_held = |key| match mode {
+                LockMode::Unlocked | LockMode::Probe => true,
+                LockMode::Guard => leader.locks.guards(txn, key),
+                _ => leader.locks.holds(txn, key, mode),
             };
-            if tenure_before.is_some_and(|before| Some(before) != tenure)
+            if term != safe.term
+                || tenure_before.is_some_and(|before| Some(before) != tenure)
                 || !request.keys.iter().enumerate().filter(is_locked).all(|(_, key)| is_held(key))
             {
                 return Err(Failure::NotLeader { hint: None });
             }
-        }
+            tenure
+        };
         let Safe { snapshot, index, .. } = safe;
         Ok(Reply::LockedKeys(Box::new(LockedKeys { snapshot, index, system_index, rows, moved, tenure })))
     }
@@ -153,6 +158,7 @@ impl ReplicaSet {
             };
             self.acquired(acquired, key, &left()).await?;
         }
+        self.wait_for_lockless(txn, &Vec::from_iter(request.keys.iter().cloned().map(Span::key)), &left()).await?;
         let read = LockRequest {
             patience: left(),
             keys: reads.to_vec(),
@@ -173,8 +179,8 @@ impl ReplicaSet {
         Ok(Reply::Done)
     }
 
-    /// See [`crate::protocol::Operation::UnlockKeys`]. A late copy may release a lock that was taken again. That is
-    /// like any lost lock: the commit validates the row.
+    /// See [`crate::protocol::Operation::UnlockKeys`]. A late copy may release a lock that was taken again. The
+    /// commit validates the row, and transactions with explicit locks send numbered releases instead.
     pub(super) fn unlock_keys(&self, txn: TxnId, keys: &[Bytes]) -> Result<Reply, Failure> {
         let mut state = self.leading_state()?;
         // From the commit on, locks go with the outcome.
@@ -209,7 +215,11 @@ impl ReplicaSet {
             return Ok((safe, vec![Some(row)]));
         }
         let spans: Vec<Span> = locked.iter().cloned().map(Span::key).collect();
-        self.wait_for_writers(txn, &spans, &Patience { limit_ms: self.left_of(patience, since), ..*patience }).await?;
+        let left = || Patience { limit_ms: self.left_of(patience, since), ..*patience };
+        if !matches!(request.mode, LockMode::Unlocked | LockMode::Probe) {
+            self.wait_for_lockless(txn, &spans, &left()).await?;
+        }
+        self.wait_for_writers(txn, &spans, &left()).await?;
         // From here on the locks keep everybody else's commits away from these keys.
         let mut safe = self.safe_snapshot(None).await?;
         if request.at.is_some_and(|at| at > safe.snapshot) {
@@ -300,6 +310,7 @@ impl ReplicaSet {
                     check_may_lock(&mut state, txn, self.now())?;
                     // A prepared writer holds its row also without the lock: handed on, lost with a leader, or never taken.
                     let writer = state.intents.writer_of(&key, txn).map(|owned| owned.txn);
+                    let writer = writer.or_else(|| state.lockless_holder(txn, &Span::key(key.clone())));
                     let locks = &mut leader(&mut state).locks;
                     let writer = writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.shares(txn, &key));
                     let locker = locks.in_the_way(txn, &key, request.mode);
@@ -379,7 +390,9 @@ impl ReplicaSet {
             self.acquired(acquired, &span.start, &waiting).await?;
             waiting.holds_locks = true;
         }
-        self.wait_for_writers(txn, spans, &Patience { limit_ms: self.left_of(patience, since), ..*patience }).await?;
+        let left = || Patience { limit_ms: self.left_of(patience, since), ..*patience };
+        self.wait_for_lockless(txn, spans, &left()).await?;
+        self.wait_for_writers(txn, spans, &left()).await?;
         Ok(Reply::Done)
     }
 

@@ -23,6 +23,7 @@ pub mod holdings;
 mod install_pacing;
 mod lock_transfer;
 mod locking;
+mod lockless;
 mod locks;
 mod loss;
 mod predecessors;
@@ -71,6 +72,9 @@ use state::{Heard, Leader, State, Wait, Woken};
 /// Checkpoints whose hashes are kept.
 const HASHES_MAX: usize = 16;
 
+/// The default of [`Options::lock_silence_max`]. It outlasts a stall of two seconds.
+pub const LOCK_SILENCE_MAX: Duration = Duration::from_secs(3);
+
 /// Bounds and times of an element. All times are measured by the local monotonic clock.
 #[derive(Clone)]
 pub struct Options {
@@ -78,8 +82,10 @@ pub struct Options {
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
     pub doubt_patience: Duration,
-    /// How long a gateway may be silent before its locks are dropped.
+    /// How long a gateway may take to send all prepares of a transaction, and how long its locks outlast its process.
     pub gateway_silence_max: Duration,
+    /// How long a gateway that may still be running can be silent before its locks are dropped.
+    pub lock_silence_max: Duration,
     /// How long a gateway may be silent before its staged writes are dropped.
     pub staged_silence_max: Duration,
     /// After how long without progress the younger waiter gives up.
@@ -114,6 +120,7 @@ impl Default for Options {
             horizon_ahead: Duration::from_secs(2),
             doubt_patience: Duration::from_millis(500),
             gateway_silence_max: Duration::from_millis(500),
+            lock_silence_max: LOCK_SILENCE_MAX,
             staged_silence_max: Duration::from_secs(5),
             deadlock_timeout: Duration::from_millis(100),
             freeze_max: Duration::from_millis(150),
@@ -204,10 +211,12 @@ pub struct Breaks {
     pub search_intents: bool,
     /// Say that any replica has the system's rows as they are at a lock's snapshot (rule 7).
     pub system_index: bool,
-    /// Commit although a guard or a key share was lost (rule 31).
+    /// Commit although a tenure has ended (rules 31 and 33).
     pub tenure: bool,
     /// Import locks although their old leader, or another, has served since it exported them (rule 31).
     pub stale_locks: bool,
+    /// Grant locks that a transaction may have held which was prepared under an earlier leader (rule 33).
+    pub lockless_prepares: bool,
 }
 
 impl Breaks {

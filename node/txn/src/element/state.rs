@@ -113,6 +113,8 @@ pub(crate) struct Leader {
     /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
     pub(crate) closing: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
+    /// Transactions that were prepared in an earlier term, and whose locks did not come with the leadership.
+    pub(crate) lockless: BTreeSet<TxnId>,
     /// Prepared transactions that have handed their locks on.
     pub(crate) decided: BTreeMap<TxnId, Stamps>,
     pub(crate) admission: Admission,
@@ -127,6 +129,10 @@ pub(crate) struct Leader {
     pub(crate) gateways: BTreeMap<GatewayId, Heard>,
     /// When this element began to lead, by its monotonic clock.
     pub(crate) since: Duration,
+    /// When it last checked for silent gateways.
+    pub(crate) checked: Duration,
+    /// When it last did so after a long gap, in which it may have been stalled itself.
+    pub(crate) resumed: Option<Duration>,
     /// The highest horizon proposed.
     pub(crate) horizon_proposed: Timestamp,
     /// The timestamp under which it was proposed.
@@ -329,6 +335,7 @@ impl State {
         if let Some(leader) = &mut self.leader {
             leader.seen.insert(txn);
             leader.locks.release(now, txn);
+            leader.lockless.remove(&txn);
             leader.decided.remove(&txn);
             leader.resolving.remove(&txn);
             leader.unreachable.remove(&txn);
@@ -342,6 +349,9 @@ impl State {
         let last = if breaks.horizon { self.logged } else { self.logged.max(self.horizon) };
         clock.merge(last);
         let mut locks = self.inherited_locks(term, breaks);
+        let imported = BTreeSet::from_iter(locks.owners());
+        let is_lockless = |txn: &TxnId| !imported.contains(txn) && !breaks.lockless_prepares;
+        let lockless = self.prepared.keys().copied().filter(is_lockless).collect();
         for (txn, prepared) in &self.prepared {
             prepared.key_shares.iter().for_each(|key| locks.grant_key_share(*txn, key));
         }
@@ -354,6 +364,7 @@ impl State {
             staged_flight: BTreeMap::new(),
             closing: BTreeSet::new(),
             locks,
+            lockless,
             decided: BTreeMap::new(),
             admission: Admission::default(),
             pause: None,
@@ -364,6 +375,8 @@ impl State {
             refused: BTreeMap::new(),
             gateways: BTreeMap::new(),
             since: now,
+            checked: now,
+            resumed: None,
             horizon_proposed: self.horizon,
             horizon_proposal: Timestamp::ZERO,
             demand: now,

@@ -23,6 +23,9 @@ const DEMAND_LASTS: Duration = Duration::from_secs(10);
 /// Gateways that were silent for so long no longer hold back garbage collection, and are forgotten.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
+/// After such a gap between two ticks, the messages of gateways may still be waiting to be read.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
 /// A chunk of the usual size delays other applies for about so long. See [`super::install_pacing`] for larger ones.
 const INSTALL_TIME: Duration = Duration::from_millis(5);
 
@@ -68,6 +71,12 @@ impl ReplicaSet {
     fn drop_silent(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let State { leader: Some(leader), prepared, staged, started, .. } = state else { return };
         leader.fences.expire(now);
+        // Not twice in a row, or a leader whose ticks are always late would never drop a lock.
+        let checked = std::mem::replace(&mut leader.checked, now);
+        if now >= checked + STALL_MIN && leader.resumed != Some(checked) {
+            leader.resumed = Some(now);
+        }
+        let has_listened = leader.resumed.is_none_or(|resumed| now >= resumed + self.options.gateway_silence_max);
         let silent_for = |gateway: GatewayId| {
             // What was only heard counts too: a leader may be deposed before it has logged that.
             let is_successor = |heard: &GatewayId| {
@@ -80,10 +89,17 @@ impl ReplicaSet {
             }
             now.saturating_sub(leader.gateways.get(&gateway).map_or(leader.since, |heard| heard.at.max(leader.since)))
         };
+        let loses_locks = |gateway: GatewayId| {
+            let silence = silent_for(gateway);
+            let is_gone = || self.sets.get().is_some_and(|sets| sets.is_process_gone(gateway.instance()));
+            silence == Duration::MAX
+                || (silence > self.options.lock_silence_max && has_listened)
+                || (silence > self.options.gateway_silence_max && is_gone())
+        };
         let silent: Vec<TxnId> = leader
             .locks
             .owners()
-            .filter(|txn| silent_for(txn.gateway()) > self.options.gateway_silence_max)
+            .filter(|txn| loses_locks(txn.gateway()))
             .filter(|txn| !prepared.contains_key(txn) && !leader.flight_claims.claims(*txn))
             .collect();
         let abandoned: Vec<TxnId> = staged

@@ -117,7 +117,7 @@ async fn change(session: &mut Session, key: Key, seen_in: Option<&View>) -> Resu
     let (rng, (set, bytes)) = (Arc::clone(&session.world.rng), place(key));
     let mode =
         *rng.pick(&[LockMode::Shared, LockMode::Unlocked, LockMode::Exclusive, LockMode::Removal, LockMode::Move]);
-    let how = Locking { mode, skip: mode != LockMode::Unlocked && rng.chance(20), seen_in, only_rows: false };
+    let how = Locking { mode, skip: mode != LockMode::Unlocked && rng.chance(20), seen_in, ..Locking::default() };
     let Some(Locked::Value(value)) = session.txn.lock(set, &[bytes], how).await?.pop() else { return Ok(None) };
     let (value, is_own) = (writer_of(value.as_ref()), own(session, key).is_some());
     session.saw(key, value);

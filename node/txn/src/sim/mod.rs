@@ -3,9 +3,9 @@
 //!
 //! `QUORATE_SEED` runs one seed and prints its history, `QUORATE_SCRIPT` one script; `QUORATE_RUNS` sets how many seeds
 //! run, `QUORATE_FIRST` the first of them. `UPDATE_GOLDENFILES=1` writes what scripts print. Reading order: `history`
-//! (the oracles), `log` and `network` (the fakes), `world`, `workload`, `batches`, `levels`, `parents`, `epochs` and
-//! `power_cuts`, `canaries` (each rule left out is noticed), `script` (directed schedules), `moves` (sets come and go),
-//! `round_trips` (the cost of statements).
+//! (the oracles), `log` and `network` (the fakes), `world`, `workload`, `batches`, `levels`, `parents`, `mutexes`,
+//! `epochs` and `power_cuts`, `canaries` (each rule left out is noticed), `script` (directed schedules), `moves` (sets
+//! come and go), `round_trips` (the cost of statements).
 
 mod batches;
 mod canaries;
@@ -14,6 +14,7 @@ mod history;
 mod levels;
 mod log;
 mod moves;
+mod mutexes;
 mod network;
 mod parents;
 mod power_cuts;

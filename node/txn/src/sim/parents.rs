@@ -38,8 +38,8 @@ async fn pause(session: &Session) {
 
 async fn lock_parent(session: &mut Session, mode: LockMode) -> Result<(), TxnError> {
     let (set, key) = place(PARENT);
-    if let Some(Locked::Value(row)) = session.txn.lock(set, &[key], Locking { mode, ..Locking::default() }).await?.pop()
-    {
+    let how = Locking { mode, is_explicit: mode == LockMode::KeyShare, ..Locking::default() };
+    if let Some(Locked::Value(row)) = session.txn.lock(set, &[key], how).await?.pop() {
         session.saw(PARENT, writer_of(row.as_ref()));
     }
     Ok(())

@@ -7,9 +7,9 @@
 //!     T: put KEY=VALUE…                 T: insert KEY=VALUE T: delete KEY…
 //!     T: ranges PREFIX… [reverse] [rows=N]   one multi-range scan; `all` is all keys of A and B
 //!     T: lock-sets KEY… [abort]         one call for all sets; `abort` instead of waiting
-//!     T: for-update KEY…                T: for-key-share KEY…                   keys without a row are not locked
+//!     T: for-update|for-share|for-key-share KEY…    explicit locks of a `weak` transaction, only on existing rows
+//!     T: lock-table A                   an explicit lock on all keys of a set
 //!     T: check ROW ENTRY                holds ROW against removal, and reads ENTRY    T: guard KEY
-//!     T: rely-on KEY                    the commit needs the for-update locks in the set of KEY to have lasted
 //!     T: back-and-unlock N              for a `weak` transaction
 //!     T: counters                       its reads since the last such command
 //!     T: savepoint N                    T: release N        T: back N           to savepoint N
@@ -27,6 +27,7 @@
 //!     log A stop|go                     nothing is committed in the set's log meanwhile
 //!     majority A lost|back              nor can its leader prove that it leads meanwhile
 //!     leader A to=SEAT keep=N           another replica leads, with N of the proposals in flight; the old leader goes on believing
+//!     transfer A to=SEAT                a planned transfer, which passes the locks on after `upgrade`
 //!     deposed A on|off                  messages to A go to the deposed leader
 //!     step-down A                       the deposed leader learns that it is one
 //!     flush A seat=SEAT                 a replica writes to its disk what it has applied
@@ -201,6 +202,7 @@ impl Script {
                 shared_locks: manner == Some("locks"),
                 queues: matches!(manner, Some("queues" | "weak")),
                 batches: matches!(manner, Some("queues" | "weak")),
+                tenures: manner == Some("weak"),
                 ..Options::default()
             };
             let _guard = self.runtime.enter();
@@ -274,6 +276,16 @@ impl Script {
                 let keep = args.lookup_parse("keep")?.unwrap_or(usize::MAX);
                 let _guard = self.runtime.enter();
                 set.change_leader(to, keep);
+            }
+            "transfer" => {
+                let set = Arc::clone(self.set(&next()?)?);
+                let (from, to) = (set.leader(), args.lookup_parse("to")?.ok_or("to= is missing")?);
+                if let Some(export) = self.runtime.block_on(set.element(from).export_locks()) {
+                    set.element(to).expect_locks(&export);
+                }
+                let _guard = self.runtime.enter();
+                set.change_leader(to, usize::MAX);
+                set.step_down(from);
             }
             "deposed" => {
                 let set = number_of(&next()?)?;
@@ -489,6 +501,9 @@ fn a_script_ends_otherwise_without_its_rule() {
         ("rule17_partial_late", element(|b| b.late_outcomes = true)),
         ("rule17_prepared", element(|b| b.wait_intents = true)),
         ("rule31_guards", element(|b| b.tenure = true)),
+        ("rule33_explicit_locks", coordinator(|b| b.explicit_locks = true)),
+        ("rule33_explicit_locks", element(|b| b.tenure = true)),
+        ("rule33_prepared", element(|b| b.lockless_prepares = true)),
         ("doubt_gateway", element(|b| b.refusal = true)),
         ("doubt_gateway", coordinator(|b| b.early_ack = true)),
     ];

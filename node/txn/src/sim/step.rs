@@ -31,7 +31,7 @@ pub(super) enum Step {
     },
     Check([String; 2]),
     Guard(String),
-    RelyOn(String),
+    LockRange(SetId),
     Unlock(u64),
     ViewThenLock([String; 2]),
     Scan {
@@ -73,7 +73,8 @@ impl Step {
             "for-update" => Step::LockRows { keys: words, mode: LockMode::Removal },
             "for-key-share" => Step::LockRows { keys: words, mode: LockMode::KeyShare },
             "check" => Step::Check(words.try_into().map_err(|_| "which row and which entry?")?),
-            "rely-on" => Step::RelyOn(words.first().ok_or("which key?")?.clone()),
+            "for-share" => Step::LockRows { keys: words, mode: LockMode::Shared },
+            "lock-table" => Step::LockRange(number_of(words.first().ok_or("which set?")?)?),
             "guard" => Step::Guard(words.first().ok_or("which key?")?.clone()),
             "back-and-unlock" => Step::Unlock(words.first().ok_or("which number?")?.parse()?),
             "view-then-lock" => Step::ViewThenLock(words.try_into().map_err(|_| "which two keys?")?),
@@ -145,7 +146,7 @@ impl Step {
             }
             Step::LockRows { keys, mode } => {
                 for key in keys {
-                    let how = Locking { mode, only_rows: true, ..Locking::default() };
+                    let how = Locking { mode, only_rows: true, is_explicit: true, ..Locking::default() };
                     if let [Locked::Value(value)] = &txn.lock(set_of(&key), &[Bytes::from(key.clone())], how).await?[..]
                     {
                         text.push(row(&key, value.as_ref()));
@@ -157,7 +158,10 @@ impl Step {
                     KeyCheck { set: set_of(&parent), rows: vec![parent.into()], reads: vec![entry.clone().into()] };
                 text.push(row(&entry, txn.check_keys(&[check]).await?[0][0].as_ref()));
             }
-            Step::RelyOn(key) => txn.rely_on_removal_locks(set_of(&key)),
+            Step::LockRange(set) => {
+                let name = b'A' + set as u8 - 1;
+                txn.lock_range_explicitly(set, vec![name].into(), vec![name + 1].into()).await?;
+            }
             Step::Guard(key) => txn.guard(&[(set_of(&key), vec![key.into()])]).await?,
             Step::Unlock(number) => {
                 txn.roll_back_to(number)?;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::history::{Key, Told, Value, meets};
 use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
-use super::{batches, levels, parents};
+use super::{batches, levels, mutexes, parents};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 use crate::protocol::stamped::unstamped_key;
@@ -69,7 +69,9 @@ pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usiz
     let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Garbage));
     for _ in 0..transactions + more {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
-        if world.has(Feature::Parents) {
+        if world.has(Feature::Mutexes) {
+            mutexes::transaction(&world, gateway).await;
+        } else if world.has(Feature::Parents) {
             parents::transaction(&world, gateway).await;
         } else if world.has(Feature::Levels) && world.rng.chance(70) {
             levels::transaction(&world, gateway).await;
@@ -185,7 +187,9 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
 impl Session {
     pub(super) fn begin(world: &Arc<World>, gateway: usize, options: Options) -> Session {
         let id = Arc::new(AtomicU64::new(0));
-        let options = Options { batches: world.has(Feature::Batches), id: Some(Arc::clone(&id)), ..options };
+        let tenures =
+            options.queues && [Feature::Parents, Feature::Mutexes, Feature::NewIds].iter().any(|it| world.has(*it));
+        let options = Options { batches: world.has(Feature::Batches), tenures, id: Some(Arc::clone(&id)), ..options };
         let txn = world.coordinator_of(gateway).begin(options);
         let mut history = world.history.lock();
         let number = history.len() as u32 + 1;

@@ -76,6 +76,10 @@ pub(crate) enum Feature {
     NewIds,
     /// Some of the cuts are partial. Odd seeds have it.
     PartialCuts,
+    /// All clients use an explicit lock as a mutex. Every eighth seed has it.
+    Mutexes,
+    /// Leaders take gateways for silent between their heartbeats, as if these stalled. Every 16th seed has it.
+    Silence,
 }
 
 impl Feature {
@@ -239,9 +243,10 @@ impl World {
         let rng = Arc::new(Rng::new(seed));
         // Parents replace all other clients.
         let chance = |feature| if feature == Feature::Parents { 15 } else { 40 };
-        let partial_cuts = (seed % 2 == 1).then_some(Feature::PartialCuts);
+        let periodic = [(Feature::PartialCuts, 2, 1), (Feature::Mutexes, 8, 4), (Feature::Silence, 16, 4)];
+        let periodic = periodic.into_iter().filter_map(|(feature, every, at)| (seed % every == at).then_some(feature));
         let drawn = |rng: &Rng| {
-            Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).chain(partial_cuts).collect()
+            Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).chain(periodic).collect()
         };
         let on: BTreeSet<Feature> = features.map_or_else(|| drawn(&rng), |f| f.iter().copied().collect());
         let has = |feature| on.contains(&feature);
@@ -266,6 +271,8 @@ impl World {
         let mut options = element::Options { breaks: broken.element.clone(), ..element::Options::default() };
         options.horizon_ahead = Duration::from_millis(*rng.pick(&[5, 50, 2000]));
         options.doubt_patience = Duration::from_millis(*rng.pick(&[5, 50, 500]));
+        // Far below the default, so that slow messages are enough to lose locks.
+        options.lock_silence_max = Duration::from_millis(if has(Feature::Silence) { 40 } else { 500 });
         options.watermark_interval = Duration::from_millis(*rng.pick(&[5, 100, 1000]));
         if has(Feature::Garbage) {
             options.garbage_age = Duration::from_millis(*rng.pick(&[0, 5, 100]));

@@ -61,7 +61,7 @@ pub struct RowLock {
     pub if_locked: IfLocked,
     /// Below SERIALIZABLE, a key without a row need not be waited for or locked.
     pub only_rows: bool,
-    /// A locking clause asks for it.
+    /// A locking clause or LOCK TABLE asks for it, so the commit must fail if it is lost.
     pub is_explicit: bool,
 }
 

@@ -14,11 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_txn::coordinator::{RetryCause, TxnError};
+use quorate_txn::element::LOCK_SILENCE_MAX;
 use quorate_txn::protocol::TxnId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::{Block, Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
+use crate::database::gateways::REQUEST_TIMEOUT;
 use crate::database::state::DatabaseState;
 use crate::store::catalog::{UNPLANNED_TABLES, table_key};
 
@@ -28,6 +30,8 @@ const SLICE_FIRST: Duration = Duration::from_millis(200);
 const SLICE_MAX: Duration = Duration::from_millis(3200);
 /// How long a transaction waits for the gateways to remove its blocks.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
+/// The leaders have dropped the row locks of a gateway that has been silent for this long.
+const ROW_LOCKS_GONE: Duration = LOCK_SILENCE_MAX.saturating_add(Duration::from_millis(500));
 
 const UNPLANNED: (u32, Usage) = (UNPLANNED_TABLES, Usage::Read);
 
@@ -38,6 +42,9 @@ pub(crate) struct WaitPolicy {
     pub(crate) timeout: Option<Duration>,
     /// A request for blocks postpones itself instead of keeping new users waiting for long.
     pub(crate) yields: bool,
+    /// A gateway that stalls is skipped only once the leaders have dropped its row locks. No validation fails its
+    /// holders of FOR SHARE instead.
+    pub(crate) outlasts_stalls: bool,
 }
 
 /// The locks that a holder had at a savepoint.
@@ -75,13 +82,20 @@ impl Drop for WaitEntry<'_> {
 struct BlockRequest<'a> {
     holder: &'a mut TableHolder,
     blocks: Blocks,
+    /// When the first message was sent that timed out at some gateway.
+    stalled_since: Option<Instant>,
 }
 
 impl BlockRequest<'_> {
     /// Returns the conflicting users at all gateways that respond.
     async fn send(&mut self, stage: Stage, awaited: &[Txn]) -> Vec<Txn> {
         let request = self.holder.next_message(self.blocks.clone(), stage, awaited);
-        self.holder.database.broadcast::<Vec<Txn>>(&request).await.into_iter().flat_map(|(.., users)| users).collect()
+        let sent = Instant::now();
+        let responses = self.holder.database.broadcast::<Vec<Txn>>(&request).await;
+        if sent.elapsed() >= REQUEST_TIMEOUT {
+            self.stalled_since.get_or_insert(sent);
+        }
+        responses.into_iter().flat_map(|(.., users)| users).collect()
     }
 
     fn show(&self, users: &[Txn]) {
@@ -101,6 +115,16 @@ impl BlockRequest<'_> {
     }
 
     /// Returns once a claim has succeeded.
+    async fn acquire(&mut self, users: Vec<Txn>, policy: WaitPolicy) {
+        self.outlast(users, policy.yields).await;
+        if let Some(since) = self.stalled_since.filter(|_| policy.outlasts_stalls) {
+            tokio::time::sleep_until(since + ROW_LOCKS_GONE).await;
+            let users = self.send(Stage::Claimed, &[]).await;
+            self.outlast(users, policy.yields).await;
+        }
+    }
+
+    /// Returns once the gateways that respond have no users left.
     async fn outlast(&mut self, mut users: Vec<Txn>, yields: bool) {
         let (mut slice, mut since) = (SLICE_FIRST, Instant::now());
         while !users.is_empty() {
@@ -245,10 +269,10 @@ impl TableHolder {
         let blocks = missing_blocks(&self.granted, blocks);
         let Some(table) = table_to_report(blocks.keys().copied()) else { return Ok(()) };
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
-        let mut request = BlockRequest { holder: self, blocks };
+        let mut request = BlockRequest { holder: self, blocks, stalled_since: None };
         let users = request.send(Stage::Claimed, &[]).await;
-        if !users.is_empty() {
-            supervise(&database, txn, wait, Some(table), policy.timeout, request.outlast(users, policy.yields)).await?;
+        if !users.is_empty() || request.stalled_since.is_some() {
+            supervise(&database, txn, wait, Some(table), policy.timeout, request.acquire(users, policy)).await?;
         }
         request.holder.block_log.extend(request.blocks.iter().map(|(table, block)| (*table, *block)));
         request.holder.granted.append(&mut request.blocks);
@@ -258,7 +282,8 @@ impl TableHolder {
     /// Waits until the present users of a table have ended, its readers included. Blocks nobody.
     pub(crate) async fn outlast_users(&mut self, table: u32, timeout: Option<Duration>) -> Result<(), TxnError> {
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
-        let mut request = BlockRequest { holder: self, blocks: [(table, Block::AllAndReaders)].into() };
+        let blocks = [(table, Block::AllAndReaders)].into();
+        let mut request = BlockRequest { holder: self, blocks, stalled_since: None };
         let users = request.send(Stage::Postponed, &[]).await;
         supervise(&database, txn, wait, Some(table), timeout, request.await_end(users)).await
     }

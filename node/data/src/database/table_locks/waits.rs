@@ -6,7 +6,7 @@
 //! includes an advisory lock, a session that waits for one is the victim, and finds that out itself.
 //!
 //! A block counts as abandoned if its gateway does not respond, or if it keeps responding much later than the others
-//! and is slow to answer pings too. Locks at the leaders stay.
+//! and is slow to answer pings too. Locks at the leaders stay, unless [`super::revocation`] aborts their owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use futures::future::{join, join_all};
 use quorate_levels::Feature;
 use quorate_sql::session::advisory_waits;
 use quorate_sql::storage::{Gateways as _, HeldTable, LockWait};
+use quorate_txn::element::LOCK_SILENCE_MAX;
 use quorate_txn::protocol::TxnId;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -41,9 +42,14 @@ fn gateway_of(txn: Txn) -> u32 {
     TxnId(txn).gateway().instance()
 }
 
-/// How late each gateway's recent responses were in total. A prompt response halves the total.
+/// The responses of the gateways during one wait.
 #[derive(Default)]
-struct Lags(BTreeMap<u32, Duration>);
+struct Lags {
+    /// How late each gateway's recent responses were in total. A prompt response halves the total.
+    totals: BTreeMap<u32, Duration>,
+    /// When each gateway has last responded.
+    heard: BTreeMap<u32, Instant>,
+}
 
 impl Lags {
     /// Notes the response times of one broadcast. If this host is the slow one, the median is high and nobody is late.
@@ -51,13 +57,15 @@ impl Lags {
         let mut sorted = Vec::from_iter(times.iter().map(|(_, time)| *time));
         sorted.sort_unstable();
         for (gateway, time) in times {
-            let (lag, delay) = (self.0.entry(*gateway).or_default(), time.saturating_sub(sorted[sorted.len() / 2]));
+            self.heard.insert(*gateway, Instant::now());
+            let (lag, delay) =
+                (self.totals.entry(*gateway).or_default(), time.saturating_sub(sorted[sorted.len() / 2]));
             *lag = if delay >= LATE { *lag + delay.min(LAG_MAX / 2) } else { *lag / 2 };
         }
     }
 
     fn is_excessive(&self, gateway: u32) -> bool {
-        self.0.get(&gateway).is_some_and(|lag| *lag >= LAG_MAX)
+        self.totals.get(&gateway).is_some_and(|lag| *lag >= LAG_MAX)
     }
 }
 
@@ -143,26 +151,39 @@ impl DatabaseState {
     pub(super) async fn watch_wait(&self, txn: Txn) -> Txn {
         let first = self.table_locks.deadlock_timeout.max(PAUSE_MIN);
         let (mut pause, mut suspected, mut lags) = (first, None, Lags::default());
+        let began = Instant::now();
         loop {
             tokio::time::sleep(pause).await;
-            let known = Vec::from_iter(self.table_locks.state.lock().owners.keys().copied());
-            let (mut graph, mut owners) = Box::pin(self.wait_graph(&mut lags)).await;
+            let (known, asked) = (self.table_locks.state.lock().owners.clone(), Instant::now());
+            let (mut graph, owners) = Box::pin(self.wait_graph(&mut lags)).await;
             // Responses are also late behind large requests, which do not delay pings.
             let is_slow = |gateway| lags.is_excessive(gateway) && self.router.peers().has_lagged(gateway);
-            owners.retain(|owner, _| !is_slow(gateway_of(*owner)));
+            let mut dropped = Vec::new();
+            for (owner, state) in known.iter().filter(|(owner, _)| gateway_of(**owner) != self.own()) {
+                let gateway = gateway_of(*owner);
+                let (heard, is_slow) = (lags.heard.get(&gateway).copied(), is_slow(gateway));
+                let is_dropped = if heard.is_some_and(|heard| heard >= asked) && !is_slow {
+                    // The message that ended these blocks was lost.
+                    !owners.contains_key(owner)
+                } else {
+                    let may_abort = is_slow || heard.unwrap_or(began).elapsed() >= LOCK_SILENCE_MAX;
+                    self.router.peers().has_ended(gateway) || Box::pin(self.revoke(*owner, state, may_abort)).await
+                };
+                dropped.extend(is_dropped.then_some(*owner));
+            }
             let deadlock = graph.deadlock(txn);
             if graph.ahead_of(txn).next().is_some() {
                 graph.rows.extend(Box::pin(advisory_waits(self)).await);
             }
             self.table_locks.change(|state| {
-                // The messages that ended or withdrew these blocks were lost, or their gateway is gone or too slow.
-                for owner in known.into_iter().filter(|owner| gateway_of(*owner) != self.own()) {
-                    match (owners.get(&owner), state.owners.get_mut(&owner)) {
-                        (None, _) => drop(state.owners.remove(&owner)),
-                        (Some(new), Some(old)) if new.number > old.number && new.requested.is_empty() => {
-                            old.clone_from(new);
-                        }
-                        _ => {}
+                state.owners.retain(|owner, _| !dropped.contains(owner));
+                // The messages that withdrew these requests were lost.
+                for (owner, new) in owners.iter().filter(|(owner, _)| gateway_of(**owner) != self.own()) {
+                    if let Some(old) = state.owners.get_mut(owner)
+                        && new.number > old.number
+                        && new.requested.is_empty()
+                    {
+                        old.clone_from(new);
                     }
                 }
                 if let Some(wait) = state.waits.get_mut(&txn) {

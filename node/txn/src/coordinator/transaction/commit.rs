@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join};
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
@@ -70,6 +70,10 @@ impl Transaction {
         if ended.is_err() && self.aborts_sent.is_some() && self.has_written() {
             ended = Box::pin(self.commit_again(ended)).await;
         }
+        if matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) && self.has_explicit_locks() {
+            // A leader refuses a lost tenure like any aborted transaction.
+            ended = Err(TxnError::retry(RetryCause::LockLost));
+        }
         if shared_breaks(&self.shared).read_again
             && matches!(ended, Err(TxnError::Retry { .. }))
             && self.snapshot.is_some()
@@ -87,7 +91,11 @@ impl Transaction {
     pub(super) async fn try_commit(&mut self) -> Result<Option<Timestamp>, TxnError> {
         self.usable()?;
         if !self.has_written() {
-            self.validate().await?;
+            if self.has_explicit_locks() {
+                Box::pin(try_join(self.confirm_explicit_locks(), self.validate())).await?;
+            } else {
+                self.validate().await?;
+            }
             self.give_up_locks().await;
             return Ok(None);
         }

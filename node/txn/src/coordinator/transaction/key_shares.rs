@@ -94,13 +94,6 @@ impl Transaction {
         Ok(())
     }
 
-    /// Makes the commit fail if a lock that [`Locking::only_rows`] took in [`LockMode::Removal`] in this set has been
-    /// lost. Validation would not notice a key share that another transaction held meanwhile.
-    pub fn rely_on_removal_locks(&mut self, set: SetId) {
-        let at = self.part(set);
-        self.parts[at].spans.relies_on_removals = true;
-    }
-
     /// Has the commit claim the tenure of a response. Fails if earlier locks belong to another.
     fn rely_on_tenure(&mut self, at: usize, tenure: Option<Tenure>) -> Result<(), TxnError> {
         let claimed = &mut self.parts[at].spans.tenure;

@@ -1,7 +1,7 @@
 //! Locks: asking for them, waiting, and moving the snapshot up to what was read under them.
 //!
 //! Locks die with their leader, so all that is locked is noted as read: it is validated whenever the snapshot moves, and at the commit.
-//! The exceptions are in [`super::key_shares`].
+//! The locks that must also have lasted are in [`super::key_shares`] and [`super::explicit_locks`].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,14 +37,16 @@ pub struct Locking<'a> {
     pub seen_in: Option<&'a View>,
     /// Keys without a row are neither waited for, locked nor validated. Needs feature level 4.
     pub only_rows: bool,
+    /// The commit fails if the lock is lost. Must be false without [`Options::tenures`](super::Options::tenures).
+    pub is_explicit: bool,
 }
 
 impl Locking<'_> {
     /// The request that locks keys in this way.
     pub(super) fn request(&self, patience: Patience, keys: &[Bytes], at: Option<Timestamp>) -> Operation {
-        let Locking { mode, skip, only_rows, .. } = *self;
+        let Locking { mode, skip, only_rows, is_explicit, .. } = *self;
         let request = LockRequest { patience, keys: keys.to_vec(), mode, skip, at };
-        if only_rows || matches!(mode, LockMode::KeyShare | LockMode::Probe | LockMode::Guard) {
+        if only_rows || is_explicit || matches!(mode, LockMode::KeyShare | LockMode::Probe | LockMode::Guard) {
             Operation::LockKeys(Box::new((request, LockOptions { only_rows, ..LockOptions::default() })))
         } else {
             Operation::LockRows(Box::new(request))
@@ -175,11 +177,7 @@ impl Transaction {
             // A refused batch ends the transaction at its leader, and is the error to report.
             Box::pin(self.await_staging()).await?;
         }
-        let response = response?;
-        if how.mode == LockMode::KeyShare {
-            self.parts[at].spans.rely_on_key_shares(response.tenure, response.snapshot);
-        }
-        self.record_locked(at, keys, how, response, values).await
+        self.record_locked(at, keys, how, response?, values).await
     }
 
     /// Whether a row that was found absent since the last call had got another key after the view's moment.
@@ -239,13 +237,11 @@ impl Transaction {
                 row.value = value_of(read)?;
             }
         }
+        if how.is_explicit && rows.iter().flatten().any(|row| how.binds(row)) {
+            self.rely_on_explicit_locks(at, tenure)?;
+        }
         let part = &mut self.parts[at];
         part.spans.record_response();
-        if let Some(tenure) =
-            tenure.filter(|_| how.mode == LockMode::Removal && rows.iter().flatten().any(|row| how.binds(row)))
-        {
-            part.spans.locked_for_removal(tenure);
-        }
         for (key, row) in keys.iter().zip(rows) {
             let Some(row) = row else {
                 values.push(Locked::Skipped);
@@ -263,7 +259,7 @@ impl Transaction {
                 }
             }
             if how.mode.is_exclusive() && keys.len() <= HELD_ROWS_MAX && (row.value.is_some() || !how.only_rows) {
-                part.remember_locked(key, row.value.as_ref(), how.mode);
+                part.remember_locked(key, row.value.as_ref(), how.mode, tenure);
             }
             values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
         }

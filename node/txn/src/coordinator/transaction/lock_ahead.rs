@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::lock::LockResponse;
 use super::{HELD_ROWS_MAX, Locking, Transaction};
 use crate::coordinator::error::TxnError;
-use crate::protocol::{LockMode, Operation, SetId, is_system_key};
+use crate::protocol::{LockMode, SetId, is_system_key};
 
 /// Searching a larger read set for each key would take longer than the round trips that it saves.
 const SPANS_SEARCHED_MAX: usize = 4096;
@@ -111,17 +111,15 @@ impl Transaction {
         sets: &[SetKeys],
         responses: &[Option<LockResponse>],
     ) -> Result<(), TxnError> {
-        let (txn, mut releases) = (self.id(), Vec::new());
+        let mut releases = Vec::new();
         for (set, response) in sets.iter().zip(responses) {
             let was_skipped = |number: &usize| response.as_ref().is_some_and(|it| it.rows.get(*number) == Some(&None));
             let surplus = (set.count_before(end)..set.keys.len()).filter(|number| !was_skipped(number));
             let keys: Vec<Bytes> = surplus.map(|number| set.keys[number].clone()).collect();
             if !keys.is_empty() {
-                releases.push((&*self.parts[set.at].link, Operation::UnlockKeys { txn, keys }));
+                releases.push((set.at, keys));
             }
         }
-        self.shared.ask_all(Some(txn), &releases, false).await?;
-        self.round_trips += u64::from(!releases.is_empty());
-        Ok(())
+        self.unlock_surplus(releases).await
     }
 }

@@ -13,7 +13,7 @@ use super::lock::LockResponse;
 use super::{LockLimit, Locked, Locking, Part, Transaction};
 use crate::coordinator::Options;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::protocol::{LockMode, Operation, Patience, SetId, Term, is_system_key};
+use crate::protocol::{LockMode, LockRelease, Operation, Patience, SetId, Tenure, Term, is_system_key};
 
 /// The number of locked rows that a transaction remembers in each set.
 pub const HELD_ROWS_MAX: usize = 64;
@@ -46,12 +46,26 @@ pub struct LockedSets {
 pub(super) struct HeldRows {
     /// The locks are lost in any later term.
     term: Option<Term>,
-    rows: Vec<(Bytes, Option<Bytes>, LockMode)>,
+    rows: Vec<HeldRow>,
+}
+
+struct HeldRow {
+    key: Bytes,
+    value: Option<Bytes>,
+    mode: LockMode,
+    /// `None` if the response named none.
+    tenure: Option<Tenure>,
 }
 
 impl Part {
     /// The callers of system keys lock them again to find out whether they still hold them.
-    pub(super) fn remember_locked(&mut self, key: &Bytes, value: Option<&Bytes>, mode: LockMode) {
+    pub(super) fn remember_locked(
+        &mut self,
+        key: &Bytes,
+        value: Option<&Bytes>,
+        mode: LockMode,
+        tenure: Option<Tenure>,
+    ) {
         if is_system_key(key) || value.is_some_and(|value| value.len() > HELD_VALUE_BYTES_MAX) {
             return;
         }
@@ -59,7 +73,7 @@ impl Part {
             self.held.term = self.link.term();
             self.held.rows.clear();
         }
-        self.held.rows.push((key.clone(), value.cloned(), mode));
+        self.held.rows.push(HeldRow { key: key.clone(), value: value.cloned(), mode, tenure });
     }
 
     /// Forgets the remembered rows unless so many more fit, so that the new ones are not forgotten with them.
@@ -71,20 +85,21 @@ impl Part {
 
     /// The stored value of a key that is known to be locked exclusively.
     pub(super) fn held_value(&self, key: &Bytes) -> Option<&Option<Bytes>> {
-        self.value_held_in(key, LockMode::Exclusive)
+        self.value_held_in(key, Locking::default())
     }
 
-    /// The stored value of a key that is known to be locked at least in this mode. A staged write would hide it, and
+    /// The stored value of a key that is known to be locked at least in this way. A staged write would hide it, and
     /// drops the lock.
-    fn value_held_in(&self, key: &Bytes, wanted: LockMode) -> Option<&Option<Bytes>> {
+    fn value_held_in(&self, key: &Bytes, wanted: Locking<'_>) -> Option<&Option<Bytes>> {
         let is_current = self.staged == 0 && self.held.term == self.link.term();
-        let suffices = |mode: LockMode| match wanted {
+        let suffices = |mode: LockMode| match wanted.mode {
             LockMode::Move => mode == LockMode::Move,
             LockMode::Removal => mode.excludes_key_shares(),
             _ => true,
         };
-        let row = self.held.rows.iter().rfind(|(held, _, mode)| held == key && suffices(*mode));
-        row.filter(|_| is_current).map(|(_, value, _)| value)
+        let is_relied_on = |row: &&HeldRow| row.tenure.is_some() && row.tenure == self.spans.explicit_tenure();
+        let row = self.held.rows.iter().rfind(|row| row.key == key && suffices(row.mode));
+        row.filter(|row| is_current && (!wanted.is_explicit || is_relied_on(row))).map(|row| &row.value)
     }
 
     /// Whether each key is known to be locked, or known not to be. Every locked key is in the read set.
@@ -109,12 +124,12 @@ impl Transaction {
     pub async fn lock_sets_with(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
-        Locking { mode, only_rows, .. }: Locking<'_>,
+        Locking { mode, only_rows, is_explicit, .. }: Locking<'_>,
         if_held: IfHeld,
     ) -> Result<LockedSets, TxnError> {
         self.writable()?;
-        let how = Locking { mode, only_rows, ..Locking::default() };
-        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, mode)).collect();
+        let how = Locking { mode, only_rows, is_explicit, ..Locking::default() };
+        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, how)).collect();
         let open: Vec<usize> = (0..batch.len()).filter(|at| values[*at].len() < batch[*at].1.len()).collect();
         let is_parallel = match if_held {
             IfHeld::Abort => !open.is_empty(),
@@ -161,10 +176,10 @@ impl Transaction {
     }
 
     /// The values of the keys if all of them are known to be locked, and otherwise none.
-    fn read_held(&mut self, set: SetId, keys: &[Bytes], mode: LockMode) -> Values {
+    fn read_held(&mut self, set: SetId, keys: &[Bytes], how: Locking<'_>) -> Values {
         let at = self.part(set);
         let part = &mut self.parts[at];
-        let value = |key| part.value_held_in(key, mode).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
+        let value = |key| part.value_held_in(key, how).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
         let Some(values) = keys.iter().map(value).collect::<Option<Values>>() else { return Vec::new() };
         if !values.is_empty() {
             part.was_read = true;
@@ -220,6 +235,20 @@ impl Transaction {
         try_join_all(responses).await
     }
 
+    /// Releases keys of these parts that [`Self::try_locks`] has locked out of order.
+    pub(super) async fn unlock_surplus(&mut self, surplus: Vec<(usize, Vec<Bytes>)>) -> Result<(), TxnError> {
+        self.releases += 1;
+        self.round_trips += u64::from(!surplus.is_empty());
+        let (txn, number) = (self.id(), self.releases);
+        // Without a number, a late copy could take away a lock that is taken again, and leave its tenure intact.
+        let release = |keys| match self.options.tenures {
+            true => Operation::ReleaseLocks(txn, Box::new(LockRelease { number, keys, ..LockRelease::default() })),
+            false => Operation::UnlockKeys { txn, keys },
+        };
+        let calls = Vec::from_iter(surplus.into_iter().map(|(at, keys)| (&*self.parts[at].link, release(keys))));
+        self.shared.ask_all(Some(txn), &calls, false).await.map(drop)
+    }
+
     /// Asks the sets at the `open` positions in parallel, and fills in the values of those whose locks it keeps.
     async fn lock_free_keys(
         &mut self,
@@ -229,7 +258,7 @@ impl Transaction {
         if_held: IfHeld,
         values: &mut [Values],
     ) -> Result<(), TxnError> {
-        let (txn, skip) = (self.id(), how.mode != LockMode::Unlocked);
+        let skip = how.mode != LockMode::Unlocked;
         let (mut parts, mut new_keys) = (Vec::with_capacity(open.len()), Vec::with_capacity(open.len()));
         for (set, keys) in open.iter().map(|position| &batch[*position]) {
             let at = self.part(*set);
@@ -256,11 +285,10 @@ impl Transaction {
             let mut releases = Vec::new();
             for (number, keys) in new_keys.into_iter().enumerate().skip(kept) {
                 if !responses[number].as_ref().is_some_and(|it| took_nothing(it, batch[open[number]].1.len())) {
-                    releases.push((&*self.parts[parts[number]].link, Operation::UnlockKeys { txn, keys }));
+                    releases.push((parts[number], keys));
                 }
             }
-            self.shared.ask_all(Some(txn), &releases, false).await?;
-            self.round_trips += u64::from(!releases.is_empty());
+            self.unlock_surplus(releases).await?;
         }
 
         // In this order no response lies behind the snapshot that an earlier one has set or moved.

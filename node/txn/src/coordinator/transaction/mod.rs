@@ -8,6 +8,7 @@
 mod backfill;
 mod batch;
 mod commit;
+mod explicit_locks;
 mod fetch;
 mod key_shares;
 mod local;
@@ -67,6 +68,9 @@ pub struct Options {
     pub queues: bool,
     /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
     pub batches: bool,
+    /// Leaders name [tenures](crate::protocol::Tenure), which [`Locking::is_explicit`] needs, and releases are
+    /// numbered. Needs feature level 4 and `queues`.
+    pub tenures: bool,
     /// Where the transaction says its id as soon as it has one, for those who watch it.
     pub id: Option<Arc<AtomicU64>>,
 }
@@ -182,7 +186,7 @@ struct Part {
 
 impl Part {
     fn involved(&self) -> bool {
-        self.writes_something() || !self.spans.is_empty() || self.spans.has_claims()
+        self.writes_something() || !self.spans.is_empty() || self.spans.has_claims() || self.spans.needs_locks()
     }
 
     fn writes_something(&self) -> bool {
@@ -244,6 +248,11 @@ impl Transaction {
     pub fn set_marker(&mut self, key: Bytes, marker: Option<Bytes>) {
         self.markers.special.retain(|(marked, _)| *marked != key);
         self.markers.special.extend(marker.map(|marker| (key, marker)));
+    }
+
+    /// See [`Options::tenures`].
+    pub fn has_tenures(&self) -> bool {
+        self.options.tenures
     }
 
     /// Whether it reads at an epoch.

@@ -3,15 +3,14 @@
 //! The first id has certainly aborted, so at most one commits. The new id holds no locks. That is like a failover in
 //! every set: the same reads are validated from the same snapshot.
 //!
-//! A transaction that has locked rows, other than by key shares, does not commit again. The abort lets the next holder
-//! of such a lock in, and validation does not cover what the two clients have read under it.
+//! A transaction that has locked rows, other than for foreign key checks, does not commit again. The abort lets the
+//! next holder of such a lock in, and validation does not cover what the two clients have read under it.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 
 use super::Transaction;
-use super::validate::Validation;
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::News;
@@ -39,7 +38,6 @@ impl Transaction {
                 break;
             }
             self.end_id().await;
-            self.read_key_shares().await?;
             ended = self.try_commit().await;
         }
         ended
@@ -50,17 +48,5 @@ impl Transaction {
         let held = self.parts.iter_mut().filter_map(|part| part.hold.take().map(|_| &part.link));
         sent.extend(held.map(|link| link.tell_watched(News::Unlock, &id)));
         drop(tokio::time::timeout(CLEANUP_MAX, join_all(sent.drain(..))).await);
-    }
-
-    /// Replaces the reliance on key shares by reads of their rows, which must not have changed since they were locked.
-    async fn read_key_shares(&mut self) -> Result<(), TxnError> {
-        let (shared, now) = (&*self.shared, self.snapshot);
-        for part in &mut self.parts {
-            let Some((snapshot, spans)) = part.spans.read_key_shares() else { continue };
-            if Some(snapshot) < now && !shared.config.breaks.key_shares {
-                Validation { shared, txn: None, snapshot, raise_to: now }.of_spans(&part.link, &spans).await?;
-            }
-        }
-        Ok(())
     }
 }

@@ -59,19 +59,42 @@ async fn locks_of_a_silent_gateway_are_dropped_but_not_those_of_prepared_transac
     set.ask(prepare(1, 2, Timestamp::ZERO, &[], &[("b", Some("v"))])).await.unwrap();
     let alive = gateway(2, 1, 0);
     let other = TxnId::new(GatewayId::new(2, 1), 1);
-    let wait = |key| Operation::Lock { patience: Patience { txn: Some(other), ..patience(None) }, keys: vec![b(key)] };
+    let patience = Patience { txn: Some(other), limit_ms: 60_000, ..patience(None) };
+    let wait = |key| Operation::Lock { patience, keys: vec![b(key)] };
     let (a, c) = (set.send_from(alive, wait("a")), set.send_from(alive, wait("b")));
     set.settle().await;
-    set.advance(450);
+    (0..5).for_each(|_| set.advance(590));
     set.send(Operation::Heartbeat);
     set.settle().await;
-    set.advance(450);
+    (0..5).for_each(|_| set.advance(590));
     set.settle().await;
     assert!(!a.is_finished(), "a sign of life keeps the locks");
     set.advance(100);
     set.settle().await;
     assert!(a.is_finished());
     assert!(!c.is_finished());
+}
+
+#[tokio::test]
+async fn locks_of_a_gateway_whose_process_is_gone_are_dropped_after_half_a_second() {
+    let set = TestSet::new();
+    set.ask(lock(1, &["a"])).await.unwrap();
+    set.sets.gone.lock().insert(1);
+    set.advance(450);
+    assert_eq!(set.element.status().locking, 1);
+    set.advance(100);
+    assert_eq!(set.element.status().locking, 0);
+}
+
+#[tokio::test]
+async fn a_leader_that_has_stalled_listens_before_it_drops_locks() {
+    let set = TestSet::new();
+    set.ask(lock(1, &["a"])).await.unwrap();
+    set.advance(10_000);
+    set.advance(450);
+    assert_eq!(set.element.status().locking, 1);
+    set.advance(100);
+    assert_eq!(set.element.status().locking, 0);
 }
 
 #[tokio::test]

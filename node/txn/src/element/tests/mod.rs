@@ -130,6 +130,8 @@ pub(super) struct TestSet {
 pub(super) struct TestSets {
     elements: Mutex<BTreeMap<SetId, Arc<ReplicaSet>>>,
     pub(super) down: Mutex<BTreeSet<SetId>>,
+    /// Instances whose process has ended.
+    pub(super) gone: Mutex<BTreeSet<u32>>,
 }
 
 #[async_trait]
@@ -140,6 +142,10 @@ impl Sets for TestSets {
             Some(element) => Ok(element.serve(request).await),
             None => Err(CallError::Unavailable(set)),
         }
+    }
+
+    fn is_process_gone(&self, instance: u32) -> bool {
+        self.gone.lock().contains(&instance)
     }
 }
 

@@ -1,0 +1,70 @@
+//! Clients that lock one row, and then read and write another without a lock (rule 33, explicit locks).
+//!
+//! The locked row never changes, so its validation proves nothing. The unvalidated reads are recorded as reads of their
+//! transaction. The history is thus serializable only if no transaction has committed that had lost its lock.
+
+use std::sync::Arc;
+
+use super::history::Key;
+use super::workload::{Session, place};
+use super::world::{Feature, KEYS_A_SET, World, writer_of};
+use crate::coordinator::{Locked, Locking, Options, TxnError};
+use crate::protocol::LockMode;
+
+const MUTEX: Key = 1;
+/// The keys that the mutex protects: one in its own set, for one-phase commits, and one in another.
+const PROTECTED: [Key; 2] = [0, KEYS_A_SET + 1];
+
+/// No other kind of client may run beside these, since it would write the keys without the lock.
+pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
+    let mut session = Session::begin(world, gateway, Options { queues: true, ..Options::default() });
+    if world.has(Feature::NewIds) {
+        session.txn.allow_new_id();
+    }
+    let ended = if world.rng.chance(65) { write(&mut session).await } else { read(&mut session).await };
+    session.end(ended).await;
+}
+
+/// Returns whether the mutex is held. It is not if it was skipped.
+async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
+    let ((set, key), skip) = (place(MUTEX), session.world.rng.chance(15));
+    let locked = session.txn.lock(set, &[key], Locking { mode, skip, is_explicit: true, ..Locking::default() }).await?;
+    Ok(locked != [Locked::Skipped])
+}
+
+/// Reads as a READ COMMITTED statement does, and takes its time.
+async fn read_in_view(session: &mut Session, key: Key) -> Result<(), TxnError> {
+    let ((set, bytes), mut view) = (place(key), session.txn.view());
+    let rows = session.txn.get_in(&mut view, set, &[bytes]).await?;
+    view.validate().await?;
+    session.saw(key, writer_of(rows[0].as_ref()));
+    tokio::time::sleep(session.world.rng.ms(0, 60)).await;
+    Ok(())
+}
+
+async fn write(session: &mut Session) -> Result<(), TxnError> {
+    let key = *session.world.rng.pick(&PROTECTED);
+    if lock(session, LockMode::Removal).await? {
+        read_in_view(session, key).await?;
+        session.write(key, false).await?;
+    }
+    Ok(())
+}
+
+/// Reads each key twice, under a lock that only has to keep the writers out.
+async fn read(session: &mut Session) -> Result<(), TxnError> {
+    let modes = [Some(LockMode::Exclusive), Some(LockMode::Shared), Some(LockMode::KeyShare), None];
+    let is_held = match *session.world.rng.pick(&modes) {
+        Some(mode) => lock(session, mode).await?,
+        None => {
+            let (set, key) = place(MUTEX);
+            // As with a table, the range begins before its rows.
+            session.txn.lock_range_explicitly(set, key.slice(..2), crate::apply::next_key(&key)).await?;
+            true
+        }
+    };
+    for key in PROTECTED.repeat(2).into_iter().filter(|_| is_held) {
+        read_in_view(session, key).await?;
+    }
+    Ok(())
+}
