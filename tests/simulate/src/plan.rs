@@ -38,7 +38,7 @@ const LIMITS: [(&str, &str); 8] = [
 ];
 
 /// These need the newest feature level.
-const NEWEST_WORKLOADS: [&str; 3] = ["booking", "changes", "parent-lock"];
+const NEWEST_WORKLOADS: [&str; 4] = ["booking", "changes", "mutex", "parent-lock"];
 
 /// Options that replace a seed's choices.
 #[derive(Clone, Debug, clap::Args)]

@@ -109,7 +109,11 @@ fn wrong_options_are_refused_with_their_remedy() {
 
 /// Disables a safeguard, and requires that one of the first seeds reports `problem`.
 fn finds(rule: &str, problem: &str, options: &str) {
-    let grid = "--hosts 3 -k 3 --model serializable --placement hash --disaster none";
+    finds_at("serializable", rule, problem, options);
+}
+
+fn finds_at(model: &str, rule: &str, problem: &str, options: &str) {
+    let grid = format!("--hosts 3 -k 3 --model {model} --placement hash --disaster none");
     let (code, output) =
         simulate(&format!("sweep --jobs 1 --seeds 40 --fail-fast -- --failpoint rule.{rule}=break {grid} {options}"));
     assert!(code == Some(1) && output.contains(problem), "{output}");
@@ -141,6 +145,13 @@ fn a_retry_that_does_not_read_again_is_found() {
         "G2-item",
         "--replica-sets 3 --faults none --fault-time 2s --workloads rw-register --clients 9",
     );
+}
+
+#[test]
+fn a_commit_that_has_lost_an_explicit_lock_is_found() {
+    let options = "--replica-sets 2 --faults kill,freeze --fault-time 4s --workloads mutex --clients 6";
+    finds_at("read-committed", "explicit_locks", "lost-update", options);
+    passes(1, &format!("--hosts 3 -k 3 --model read-committed --placement hash --disaster none {options}"));
 }
 
 #[test]

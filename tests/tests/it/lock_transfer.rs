@@ -53,24 +53,16 @@ async fn a_leader_move_and_a_drain_keep_all_locks_and_fail_no_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_whose_locks_died_with_their_leader_commits_if_its_rows_are_unchanged() {
+async fn a_block_whose_implicit_locks_died_with_their_leader_commits_if_its_rows_are_unchanged() {
     let mut grid = start().await;
     let leader = grid.leader(1).await;
     let (mut holder, mut overtaken) = (grid.session(leader % 3 + 1), grid.session(leader % 3 + 1));
     holder.batch("BEGIN; UPDATE p SET n = 1 WHERE id = 1; INSERT INTO c VALUES (4)").await.unwrap();
-    holder.batch("SELECT FROM p WHERE id = 5 FOR UPDATE").await.unwrap();
-    let (mut sharer, mut excluder) = (grid.session(leader % 3 + 1), grid.session(leader % 3 + 1));
-    let share = "BEGIN; SELECT FROM p WHERE id = 4 FOR KEY SHARE";
-    sharer.batch(share).await.unwrap();
-    excluder.batch(&format!("{share}; SELECT FROM p WHERE id = 3 FOR UPDATE")).await.unwrap();
-    overtaken.batch("BEGIN; SELECT FROM p WHERE id = 2 FOR KEY SHARE").await.unwrap();
+    overtaken.batch("BEGIN; INSERT INTO c VALUES (2)").await.unwrap();
     grid.kill(leader);
     holder.batch("UPDATE p SET n = 2 WHERE id = 5; COMMIT").await.unwrap();
-    sharer.batch("INSERT INTO bulk VALUES ('4 exists'); COMMIT").await.unwrap();
-    // A second commit would give up the lock on row 3, wherever that is.
-    assert_eq!(excluder.refused("INSERT INTO bulk VALUES ('3 is mine'); COMMIT").await, "40001");
     holder.batch("DELETE FROM p WHERE id = 2").await.unwrap();
-    assert_eq!(overtaken.refused("INSERT INTO bulk VALUES ('2 exists'); COMMIT").await, "40001");
+    assert_eq!(overtaken.refused("COMMIT").await, "40001");
     assert_eq!(holder.number("SELECT sum(n) FROM p").await.unwrap(), 3);
     grid.restart(leader);
     grid.settled().await;

@@ -31,6 +31,7 @@ mod durability;
 mod epochs;
 mod eras;
 mod exclusions;
+mod explicit_locks;
 mod export;
 mod failovers;
 mod formats;

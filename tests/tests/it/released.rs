@@ -3,6 +3,7 @@
 //! Every test here needs the released binaries (`QUORATE_RELEASED`). The tests in `formats` need none.
 
 mod corrections;
+mod explicit_locks;
 
 use std::path::Path;
 

@@ -7,6 +7,7 @@ mod changes;
 mod drive;
 mod foreign_key;
 mod join;
+mod mutex;
 mod parent_lock;
 mod queue;
 mod register;
@@ -94,6 +95,7 @@ pub const ALL: &[Kind] = &[
     kind::<unique::Unique>(),
     kind::<foreign_key::ForeignKey>(),
     kind::<parent_lock::ParentLock>(),
+    kind::<mutex::Mutex>(),
     kind::<booking::Booking>(),
     kind::<schema::Schema>(),
     kind::<audit::Audit>(),
