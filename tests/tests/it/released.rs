@@ -4,6 +4,7 @@
 
 mod bootstrap;
 mod corrections;
+mod explicit_locks;
 mod migration;
 mod sequences;
 

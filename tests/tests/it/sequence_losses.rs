@@ -81,36 +81,41 @@ async fn no_sequence_repeats_a_value_after_its_home_is_evicted_with_a_set_that_w
     grid.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-long runs it"]
-async fn no_sequence_repeats_a_value_after_a_revival_from_a_copy_that_lags() {
-    let options = Options { instances: 7, managers: Some(1), dedicated: true, replica_sets: 2, ..Options::default() };
-    let mut grid = Grid::start_with(options).await;
-    let entries = map(&grid, "it is shown", |_| true).await.map;
-    let of_home = entries.iter().filter(|entry| entry.replica_set == 1);
-    let home = Vec::from_iter(of_home.map(|entry| entry.instance["instance".len()..].parse::<usize>().unwrap()));
-    let gateway = grid.leader(2).await;
-    grid.session(gateway).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
-    let mut session = grid.session(gateway);
-    session.batch(SCHEMA).await.unwrap();
-    draw(&mut session, "small", 1).await;
+mod long {
+    use super::*;
 
-    grid.kill(home[0]);
-    session.batch("SELECT setval('raised', 5000000000)").await.unwrap();
-    let mut last = vec![("raised", 5_000_000_000)];
-    for sequence in ["shop.invoice_id_seq", "small"] {
-        last.push((sequence, draw(&mut session, sequence, beyond_a_block(sequence)).await));
-    }
-    home[1..].iter().for_each(|number| grid.lose(*number));
-    grid.restart(home[0]);
-    eventually("a revival is advised", SETTLE, async || {
-        anyhow::ensure!(last_resort(&grid).await == "dbRevive demo");
-        grid.admin().run(&["dbRevive", "demo", "-yes", "-nowait"]).await.done()
-    })
-    .await;
-    map(&grid, "it is recovered", |reply| reply.goal == 0).await;
-    for (sequence, last) in last {
-        let next = draw(&mut session, sequence, 1).await;
-        assert!(next > last, "{sequence}: {next} after {last}");
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow: make test-long runs it"]
+    async fn no_sequence_repeats_a_value_after_a_revival_from_a_copy_that_lags() {
+        let options =
+            Options { instances: 7, managers: Some(1), dedicated: true, replica_sets: 2, ..Options::default() };
+        let mut grid = Grid::start_with(options).await;
+        let entries = map(&grid, "it is shown", |_| true).await.map;
+        let of_home = entries.iter().filter(|entry| entry.replica_set == 1);
+        let home = Vec::from_iter(of_home.map(|entry| entry.instance["instance".len()..].parse::<usize>().unwrap()));
+        let gateway = grid.leader(2).await;
+        grid.session(gateway).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
+        let mut session = grid.session(gateway);
+        session.batch(SCHEMA).await.unwrap();
+        draw(&mut session, "small", 1).await;
+
+        grid.kill(home[0]);
+        session.batch("SELECT setval('raised', 5000000000)").await.unwrap();
+        let mut last = vec![("raised", 5_000_000_000)];
+        for sequence in ["shop.invoice_id_seq", "small"] {
+            last.push((sequence, draw(&mut session, sequence, beyond_a_block(sequence)).await));
+        }
+        home[1..].iter().for_each(|number| grid.lose(*number));
+        grid.restart(home[0]);
+        eventually("a revival is advised", SETTLE, async || {
+            anyhow::ensure!(last_resort(&grid).await == "dbRevive demo");
+            grid.admin().run(&["dbRevive", "demo", "-yes", "-nowait"]).await.done()
+        })
+        .await;
+        map(&grid, "it is recovered", |reply| reply.goal == 0).await;
+        for (sequence, last) in last {
+            let next = draw(&mut session, sequence, 1).await;
+            assert!(next > last, "{sequence}: {next} after {last}");
+        }
     }
 }

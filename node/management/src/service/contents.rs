@@ -9,7 +9,6 @@ use futures::future::join_all;
 
 use super::admin::AdminService;
 use super::map_summary::slots_of;
-use super::port::Port;
 use super::status::{Outage, lost_sets};
 use crate::model::{Database, DatabaseNumber, Model, SetId};
 
@@ -57,7 +56,7 @@ impl LossScope {
     }
 }
 
-impl<P: Port> AdminService<P> {
+impl AdminService {
     /// The contents of the sets without a majority, in the database of this name or in all.
     pub(super) async fn outages(&self, name: Option<&str>) -> BTreeMap<DatabaseNumber, Outage> {
         let live = self.port.live();

@@ -128,11 +128,7 @@ pub trait Port: BackupPort + 'static {
     async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String>;
 
     /// The tables and sequences that depend on the replica sets which `scope` does not keep.
-    fn contents(
-        &self,
-        database: &Database,
-        scope: &LossScope,
-    ) -> impl Future<Output = Result<SetContents, String>> + Send;
+    async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String>;
 
     /// How far this instance has brought the database towards its goal.
     fn progress(&self, database: &Database) -> Option<distribution::Progress>;
