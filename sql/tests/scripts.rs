@@ -1,8 +1,8 @@
 //! Runs the golden scripts of `testscripts/` against the database in memory.
 //!
-//! `UPDATE_GOLDENFILES=1 make test-quick ARGS=golden_scripts` rewrites the expected output; read the diff before you
-//! commit it. `QUORATE_SCRIPT=testscripts/schema` limits the run to one folder or file. Commands, each for the session
-//! that its prefix names (`a: > SELECT 1`):
+//! `UPDATE_GOLDENFILES=1 make test-sql` rewrites the expected output; read the diff before you commit it. `ARGS=schema`,
+//! or `QUORATE_SCRIPT=testscripts/schema`, limits the run to one folder or file. Commands, each for the session that
+//! its prefix names (`a: > SELECT 1`):
 //!
 //! - `> SQL`: a simple query. Rows are shown with `|` between values, NULL as `∅`, then the tag; errors with SQLSTATE and position.
 //! - `bind SQL VALUE...`: the extended protocol with values as text (`NULL` is NULL) and a Sync right behind; `[types]` shows parameters

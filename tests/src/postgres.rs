@@ -58,7 +58,7 @@ fn account() -> Option<(u32, u32)> {
     }
     let wanted = (number(&["-u", "postgres"]), number(&["-g", "postgres"]));
     let (Some(user), Some(group)) = wanted else {
-        panic!("there is no user postgres: run `make test`, which installs it")
+        panic!("there is no user postgres: run `make test-release`, which installs it")
     };
     Some((user, group))
 }

@@ -1,7 +1,7 @@
 //! Released programs, for tests of the promises that data keeps opening and that neighbouring versions work in one grid.
 //!
 //! The variable `QUORATE_RELEASED` names a folder that has one for each release, named after its commit, with `quorate.zst` and
-//! `quorate-admin.zst` in it. Tests that use this belong in the module `released`, which `make test` skips when the
+//! `quorate-admin.zst` in it. Tests that use this belong in the module `released`, which `make` skips when the
 //! variable is not set.
 
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ impl Released {
         let Some(releases) = std::env::var_os("QUORATE_RELEASED").filter(|folder| !folder.is_empty()) else {
             panic!(
                 "QUORATE_RELEASED is not set: this test needs a directory with {commit}/quorate.zst and \
-                 {commit}/quorate-admin.zst. Set it, or skip the tests named released::*, as `make test` does"
+                 {commit}/quorate-admin.zst. Set it, or skip the tests named released::*, as `make` does"
             );
         };
         let release = Path::new(&releases).join(commit);

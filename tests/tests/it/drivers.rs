@@ -81,7 +81,7 @@ async fn run(program: &[&str], port: u16) -> Result<(), String> {
             let (out, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
             Err(format!("{}\n{out}{errors}", output.status))
         }
-        Ok(Err(error)) => Err(format!("cannot be run: {error}; `make test` installs what it needs")),
+        Ok(Err(error)) => Err(format!("cannot be run: {error}; `make test-release` installs what it needs")),
         Err(_) => Err(format!("is not done after {} s", LIMIT.as_secs())),
     }
 }

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-/// `make test` runs the seeds below the first number, and `make test-long` those from there to the second.
+/// CI runs the seeds below the first number, and `make test-long` those from there to the second.
 const STATEMENTS: u64 = 15_000;
 const STATEMENTS_LONG: u64 = 50_000;
 /// Many times the timeout: the machine may be slow.
