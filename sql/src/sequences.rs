@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) use bound::Bound;
+pub use bound::is_usable_bound;
 pub use counter::{is_counted_in, renew_bound};
 pub(crate) use counter::{position, restore};
 use ordered::Batch;

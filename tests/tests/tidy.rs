@@ -235,7 +235,7 @@ fn crates_depend_on_each_other_only_as_drawn() {
         for dependency in package["dependencies"].as_array().unwrap() {
             let on = dependency["name"].as_str().unwrap();
             let is_allowed = allowed.contains(&on) || on == "quorate-async-trait";
-            if on == "async-trait" {
+            if on == "async-trait" && dependency["kind"] != "dev" {
                 offences.push(format!("{name} → {on}: use quorate-async-trait, which compiles much faster"));
             } else if on.starts_with("quorate-") && dependency["kind"] != "dev" && !is_allowed {
                 offences.push(format!("{name} → {on}: {reason}"));

@@ -38,6 +38,11 @@ impl Bound {
         Bound { epoch: (stored >> 64) as u64, value: (stored as u64 ^ order_mask(steps)) as i64 }
     }
 
+    /// Whether the sequence's range has been narrowed to end before this bound, which then proves nothing.
+    pub(crate) fn is_past_the_end(self, steps: Steps) -> bool {
+        if steps.increment > 0 { self.value > steps.max } else { self.value < steps.min }
+    }
+
     /// The request that keeps the stored bounds ahead of this position.
     pub(super) fn request(self, steps: Steps) -> BoundRequest {
         let end = if steps.increment > 0 { steps.max } else { steps.min };
@@ -49,6 +54,11 @@ impl Bound {
         let [needed, threshold, target] = [0, headroom / 2, headroom].map(|count| ahead(count).encode(steps));
         BoundRequest { needed, threshold, target }
     }
+}
+
+/// Whether a repair can continue the sequence after this stored bound.
+pub fn is_usable_bound(stored: u128, steps: Steps) -> bool {
+    !Bound::decode(stored, steps).is_past_the_end(steps)
 }
 
 /// Raises the stored bounds, unless the grid may have a gateway that would not keep them.

@@ -181,3 +181,25 @@ async fn lock_table_passes_for_share_on_a_stalled_host_only_once_that_cannot_com
     must(&mut owner, "COMMIT").await;
     grid.finish().await;
 }
+
+/// Of twelve tables, some have their gates in the replica set that is down.
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_pass_the_ddl_of_a_silent_host_whose_replica_set_is_down() {
+    let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
+    let mut grid = Grid::start_with(options).await;
+    let (home, other) = (grid.leader(1).await, grid.leader(3).await);
+    must(&mut grid.session(home), "ALTER DATABASE demo PLACEMENT auto").await;
+    let (mut reader, mut owner) = (grid.session(home), grid.session(other));
+    let tables = Vec::from_iter((0..12).map(|number| format!("t{number}")));
+    for table in &tables {
+        must(&mut reader, &format!("CREATE TABLE {table} AS SELECT 1 AS id")).await;
+    }
+    must(&mut owner, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; TRUNCATE {}", tables.join(", "))).await;
+    grid.instance(other).signal("STOP");
+    must(&mut reader, "BEGIN ISOLATION LEVEL READ COMMITTED").await;
+    let counted = tokio::time::timeout(SETTLE, reader.number("SELECT count(*) FROM t0")).await;
+    grid.instance(other).signal("CONT");
+    assert_eq!(counted.expect("the abandoned block is dropped").unwrap(), 1);
+    must(&mut reader, "COMMIT").await;
+    grid.finish().await;
+}

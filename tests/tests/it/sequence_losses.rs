@@ -52,12 +52,16 @@ async fn no_sequence_repeats_a_value_after_its_home_is_evicted_with_a_set_that_w
     grid.session(second).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
     let mut session = grid.session(second);
     let changes = "SELECT setval('raised', 5000000000), setval('lowered', 2147483647), setval('lowered', 70000); \
-        ALTER SEQUENCE restarted RESTART 9000000; CREATE SEQUENCE unused; INSERT INTO shop.invoice DEFAULT VALUES";
+        ALTER SEQUENCE restarted RESTART 9000000; CREATE SEQUENCE unused; CREATE SEQUENCE narrowed; \
+        INSERT INTO shop.invoice DEFAULT VALUES";
     for sql in [SCHEMA, changes] {
         session.batch(sql).await.unwrap();
     }
     let eviction = format!("dbDistribute demo -evict localhost.instance{home} -evict localhost.instance{third}");
     await_bounds(&grid, &eviction).await;
+    session.batch("ALTER SEQUENCE narrowed MAXVALUE 999999 CYCLE").await.unwrap();
+    draw(&mut session, "narrowed", 100).await;
+    assert_eq!(dry_run(&grid, &eviction).await.unwrap().unbounded_sequences, ["public.narrowed"]);
 
     // `small` passes its bound, and cannot wait for the set that is down.
     grid.kill(third);
@@ -77,7 +81,7 @@ async fn no_sequence_repeats_a_value_after_its_home_is_evicted_with_a_set_that_w
         assert!(next.abs() > last.abs() && next.abs() < last.abs() + 20_000_000, "{sequence}: {next} after {last}");
         assert!(sequence != "odd" || next % 2 == 1, "{next} is even");
     }
-    assert!(notes.is_empty(), "{notes:?}");
+    assert!(matches!(&notes[..], [note] if note.ends_with("gave out: public.narrowed")), "{notes:?}");
     grid.finish().await;
 }
 

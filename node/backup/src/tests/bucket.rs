@@ -15,7 +15,6 @@ use object_store::{
     ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use parking_lot::Mutex;
-use quorate_async_trait::async_trait;
 
 /// Objects in one page of a listing; S3 has a hundred times as many.
 const PAGE: usize = 10;
@@ -79,7 +78,7 @@ impl std::fmt::Display for Bucket {
     }
 }
 
-#[async_trait]
+#[async_trait::async_trait]
 impl ObjectStore for Bucket {
     async fn put_opts(&self, key: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         let (behavior, bytes) = (self.behavior(), payload.content_length());

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! As with a plain `async fn`, the future owns all arguments, and nothing runs before its first poll. A trait with
-//! provided methods must have `Send` and `Sync` as supertraits. The traits that tonic generates need tonic's attribute.
+//! provided methods must have `Send` and `Sync` as supertraits. Other crates' traits need the original attribute.
 
 use proc_macro::TokenStream;
 use proc_macro2::Span;

@@ -13,7 +13,7 @@ use quorate_proto::admin as pb;
 use quorate_sql::catalog::{Description, Distribution, Table};
 use quorate_sql::error::Error;
 use quorate_sql::exec::OrphanReport;
-use quorate_sql::sequences::is_counted_in;
+use quorate_sql::sequences::{is_counted_in, is_usable_bound};
 use quorate_sql::storage::Placement;
 use quorate_txn::coordinator::{Omissions, Options, PartialRead, ScanRange, SetReads, TxnError};
 use quorate_txn::distribution::{
@@ -202,7 +202,8 @@ impl Database {
             let sequences = Vec::from_iter(known.catalog.sequences().filter(|it| is_counted_in(it, &is_lost)));
             let counters = Vec::from_iter(sequences.iter().map(|sequence| sequence.counter));
             let bounds = self.inner.read_bounds(&scope.bounds_in, &counters).await?;
-            let unbounded = sequences.iter().zip(bounds).filter(|(_, bound)| bound.is_none());
+            let unbounded = sequences.iter().zip(bounds);
+            let unbounded = unbounded.filter(|(it, bound)| bound.is_none_or(|at| !is_usable_bound(at, it.steps)));
             contents.unbounded_sequences = unbounded.map(|(sequence, _)| sequence.qualified_name()).collect();
             contents.unbounded_sequences.sort_unstable();
             Ok(contents)

@@ -63,12 +63,17 @@ impl Review {
             return Ok(());
         }
         let handle = Database::with_tasks(database.clone(), Vec::new());
+        // A counter in a set that is down must not keep the others from getting their bounds.
+        let mut result = Ok(());
         for sequence in known.catalog.sequences() {
             if !self.counters.contains(&sequence.counter) {
-                renew_bound(&handle, sequence).await?;
-                self.counters.insert(sequence.counter);
+                match renew_bound(&handle, sequence).await {
+                    Ok(()) => drop(self.counters.insert(sequence.counter)),
+                    Err(error) => result = Err(error),
+                }
             }
         }
+        result?;
         self.version = Some(known.version.version);
         Ok(())
     }

@@ -33,12 +33,13 @@ pub(crate) async fn sequences(
         restore(database, sequence, None).await?;
         let steps @ Steps { increment, min, max, cycle, .. } = sequence.steps;
         let stored = if has_lost_blocks { database.sequence_bound(sequence.counter).await? } else { None };
-        let bound = stored.map(|stored| Bound::decode(stored, steps));
+        let stored = stored.map(|stored| Bound::decode(stored, steps));
+        let bound = stored.filter(|bound| !bound.is_past_the_end(steps));
         let (beginning, end) = if increment > 0 { (min, max) } else { (max, min) };
-        // The range may have been narrowed since the bound was stored.
+        // The range may have been changed to begin after the bound.
         let from = bound.map_or(beginning, |bound| bound.value.clamp(min, max));
         let value = furthest_in_columns(database, sequence, from).await?;
-        restore(database, sequence, Some(Bound { epoch: bound.map_or(0, |bound| bound.epoch), value })).await?;
+        restore(database, sequence, Some(Bound { epoch: stored.map_or(0, |bound| bound.epoch), value })).await?;
         if has_lost_blocks && !(has_intact_set && bound.is_some()) {
             unbounded.push(sequence.qualified_name());
         } else if value == end && !cycle {

@@ -1,4 +1,4 @@
-//! Explicit locks need only feature level 4, and no more of a leader than release 0.4 does.
+//! A gateway notices lost explicit locks also at feature level 4, and with a leader of release 0.4.
 
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::released::Released;

@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use futures::future::{join_all, select_ok};
 use quorate_sql::storage::Placement;
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_txn::coordinator::{LockLimit, Locking, Options, TxnError};
 use quorate_txn::protocol::{LockMode, TxnId, TxnStatus};
+use tokio::time::timeout;
 
 use super::{Block, OwnerState, Txn};
 use crate::database::state::DatabaseState;
@@ -26,13 +28,29 @@ impl DatabaseState {
         // No message follows a grant, so a requested block may have been granted.
         let blocks = state.granted.iter().chain(&state.requested);
         let tables = Vec::from_iter(blocks.filter(|(_, block)| **block == Block::AllAndReaders).map(|(id, _)| *id));
-        for table in tables {
-            let attempt = tokio::time::timeout(ATTEMPT_MAX, self.free_gate(TxnId(owner), table, may_abort));
-            if !matches!(attempt.await, Ok(Ok(true))) {
-                return false;
-            }
+        let attempts = tables.into_iter().map(|table| self.revoke_block(TxnId(owner), table, may_abort));
+        join_all(attempts).await.into_iter().all(|is_revoked| is_revoked)
+    }
+
+    async fn revoke_block(&self, owner: TxnId, table: u32, may_abort: bool) -> bool {
+        match timeout(ATTEMPT_MAX, self.free_gate(owner, table, may_abort)).await {
+            Ok(Ok(is_free)) => is_free,
+            // The gate's set may be down with the owner's host, while the table is available.
+            _ if may_abort => matches!(timeout(ATTEMPT_MAX, self.abort_at_table(owner, table)).await, Ok(Ok(true))),
+            _ => false,
         }
-        true
+    }
+
+    /// Aborts `owner` in any set of the table, all of which LOCK TABLE involves. Returns false if it is prepared.
+    async fn abort_at_table(&self, owner: TxnId, table: u32) -> Result<bool, TxnError> {
+        let known = self.known();
+        let sets = match known.catalog.table_by_id(table).map(|table| table.home) {
+            None => return Ok(true),
+            Some(Some(slot)) => vec![known.map.owner(slot)],
+            Some(None) => known.sets_from(0).collect(),
+        };
+        let refusals = sets.into_iter().map(|set| Box::pin(self.coordinator.inquire(set, owner, true)));
+        Ok(!matches!(select_ok(refusals).await?.0, TxnStatus::Prepared(_)))
     }
 
     /// Returns whether `owner` does not hold the table's gate, or has ended.

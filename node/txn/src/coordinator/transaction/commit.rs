@@ -92,6 +92,8 @@ impl Transaction {
         self.usable()?;
         if !self.has_written() {
             if self.has_explicit_locks() {
+                // The locked rows may have moved to another set since an earlier validation.
+                self.validated = false;
                 Box::pin(try_join(self.confirm_explicit_locks(), self.validate())).await?;
             } else {
                 self.validate().await?;
