@@ -1,6 +1,6 @@
 //! A transaction that has taken a lock by a locking clause or LOCK TABLE commits only if the lock has lasted.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::Session;
@@ -141,6 +141,29 @@ async fn a_short_stall_keeps_a_lock_and_a_long_one_fails_its_holder() {
     must_have_lost_its_lock(&mut stalled, LOCK).await;
     assert_eq!(other.number("SELECT n FROM t WHERE id = 1").await.unwrap(), counted + 10);
     grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_locks_of_a_killed_gateway_go_sooner_than_those_of_a_stalled_one() {
+    const LIMIT: Duration = Duration::from_millis(2500);
+    const ROUNDS_MAX: usize = 5;
+    let mut grid = start(1).await;
+    let (lock, mut waiter) = ("SELECT FROM m WHERE id = 1 FOR UPDATE", grid.session(3));
+    // One quick round is proof enough, and a busy machine may slow some down.
+    for _ in 0..ROUNDS_MAX {
+        let mut holder = grid.session(2);
+        must(&mut holder, &format!("BEGIN; {lock}")).await;
+        let killed = Instant::now();
+        grid.kill(2);
+        must(&mut waiter, lock).await;
+        let was_quick = killed.elapsed() < LIMIT;
+        grid.restart(2);
+        grid.settled().await;
+        if was_quick {
+            return grid.finish().await;
+        }
+    }
+    panic!("the locks always outlasted their gateway by {LIMIT:?}");
 }
 
 /// The stalls are too short for the leader to drop the owner's locks, and only the block keeps FOR SHARE out.

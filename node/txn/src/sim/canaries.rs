@@ -103,7 +103,12 @@ fn canaries() -> Vec<Canary> {
         canary("33: a lock dies with its leader", 4, &[Mutexes, Deposed], coordinator(|b| b.explicit_locks = true)),
         canary("33: or with a silent gateway", 1, &[Mutexes, Silence], coordinator(|b| b.explicit_locks = true)),
         canary("33: or in a transfer", 1, &[Mutexes, Transfers, NewIds], coordinator(|b| b.explicit_locks = true)),
-        canary("33: a prepare keeps its locks", 816, &[Mutexes, Deposed, Slow], element(|b| b.lockless_prepares = true)),
+        canary(
+            "33: a prepare keeps its locks",
+            816,
+            &[Mutexes, Deposed, Slow],
+            element(|b| b.lockless_prepares = true),
+        ),
         canary("13: deadlocks are found", 378, &[Levels], coordinator(|b| b.deadlocks = true)),
         canary("reads are validated", 5, &[], element(|b| b.read_validation = true)),
         canary("reads are locked while prepared", 1, &[Slow], element(|b| b.read_locks = true)),
