@@ -12,6 +12,7 @@ use super::proof::Proof;
 use super::read::{Safe, leader};
 use super::state::{State, Wait, Woken};
 use crate::clock::Timestamp;
+use crate::command::Applied;
 use crate::protocol::{
     ANSWER_BYTES, Failure, LockMode, LockOptions, LockRelease, LockRequest, LockedKeys, LockedRow, NewestRow, Patience,
     Refusal, Reply, Span, Tenure, TxnId,
@@ -415,6 +416,13 @@ impl ReplicaSet {
         };
         // Closed: the leader's memory is gone, or the transaction has ended meanwhile.
         let fate: Fate = received.map_err(|_| Failure::NotLeader { hint: None })?;
+        // A late request can lock for a transaction that has ended. The next watermark of its gateway would release
+        // that lock, but the waiter may be what holds the watermark back.
+        if let Err(Some(holder)) = fate
+            && let Some(Applied::Ended(_) | Applied::Forgotten) = self.recorded(holder)?
+        {
+            self.leading()?.locks.release(self.now(), holder);
+        }
         fate.map_err(|holder| Failure::Refused(Refusal::LockTimeout { key: key.clone(), holder }))
     }
 }

@@ -121,6 +121,20 @@ async fn a_lock_that_its_transactions_end_has_overtaken_is_refused() {
 }
 
 #[tokio::test]
+async fn a_waiter_frees_a_late_lock_of_a_transaction_that_has_committed_under_an_earlier_leader() {
+    let set = TestSet::new();
+    set.put(2, "k", "v").await;
+    set.lead(2);
+    set.ask(lock(2, &["k"])).await.unwrap();
+    let patience = Patience { limit_ms: 10, ..patience(Some(1)) };
+    let waiting = set.send(Operation::Lock { patience, keys: vec![b("k")] });
+    set.settle().await;
+    set.advance(20);
+    drop(waiting.await);
+    assert_eq!(set.element.status().locking, 0);
+}
+
+#[tokio::test]
 async fn a_watermark_drops_older_locks() {
     let set = TestSet::new();
     set.ask(lock(1, &["a"])).await.unwrap();

@@ -381,7 +381,7 @@ fn an_index_built_in_bulk_equals_its_rows() {
 /// Each is noticed at the seed that once showed it, or within so many others.
 #[test]
 fn every_omission_in_a_bulk_build_is_noticed() {
-    for (omission, known) in [(Omission::Tombstones, 1), (Omission::Guard, 80), (Omission::Rereading, 1)] {
+    for (omission, known) in [(Omission::Tombstones, 1), (Omission::Guard, 146), (Omission::Rereading, 6)] {
         let mut seeds = std::iter::once(known).chain(1..=2000);
         let noticed = seeds.find_map(|seed| Some((seed, run(seed, Some(omission), &Arc::default()).err()?)));
         let (seed, why) = noticed.unwrap_or_else(|| panic!("not noticed: {omission:?}"));

@@ -381,7 +381,10 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
     use Deed::*;
     runtime().block_on(async {
-        let grid = Grid::new(7369, &Broken::default(), None);
+        // The seed leads there only without these waits, which matter to explicit locks alone.
+        let mut broken = Broken::default();
+        broken.element.lockless_prepares = true;
+        let grid = Grid::new(7369, &broken, None);
         let result = grid.run(&[Resize, Resize, Evict, Revive]).await;
         grid.hands.lock().abort_all();
         let story = grid.model.lock().story.clone();
