@@ -68,6 +68,11 @@ pub struct Args {
     /// Return to PostgreSQL after --reverse: verify it, close the grid's database to writers, and reopen PostgreSQL's
     #[arg(long, conflicts_with_all = ["check", "follow", "cutover", "abort", "reverse"])]
     pub cutback: bool,
+    /// With --cutback: keep PostgreSQL's version of a definition, an owner or privileges that differ in the grid, named
+    /// as in the error; may be repeated
+    #[arg(long, value_name = "DIFFERENCE", requires = "cutback")]
+    #[arg(conflicts_with_all = ["check", "follow", "cutover", "abort", "reverse"])]
+    pub accept_difference: Vec<String>,
     /// Do not scan the source's tables for rows that Quorate would refuse
     #[arg(long)]
     pub no_row_check: bool,
@@ -127,6 +132,20 @@ enum Error {
          changes by hand, and run --reverse --abort"
     )]
     ChangedAfterCutback(String),
+    /// The grid's schema has changed since the cutover, and PostgreSQL's does not match.
+    #[error(
+        "PostgreSQL lacks a change to the {names}. Logical replication does not carry schema changes; make the same \
+         change in PostgreSQL, or undo it in the grid, and run --cutback again. To keep PostgreSQL's version and lose \
+         the grid's, add {options}"
+    )]
+    ChangedInGrid { names: String, options: String },
+    /// As `ChangedInGrid`, if no record shows whether the difference is a change.
+    #[error(
+        "either PostgreSQL lacks a change to the {names}, or the copy has differed from the start, as after --skip. \
+         The cutover has recorded no schema, so compare the servers. If the grid's version is right, make the same \
+         change in PostgreSQL, and run --cutback again. If PostgreSQL's is right, add {options}"
+    )]
+    DiffersFromGrid { names: String, options: String },
     #[error("another run has taken over this migration")]
     TakenOver,
     #[error("{object}: {cause}")]

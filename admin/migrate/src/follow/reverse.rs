@@ -64,6 +64,7 @@ impl WayBack {
                 "--reverse writes to the closed source; connect there as a superuser".to_owned(),
             ));
         }
+        let postgres = Schema::read(&mut source, &forward.options(migration.args)).await?;
         source.close().await;
         say(&format!("Creating the publication and the replication slot {} in the grid", slot_name()));
         let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
@@ -72,7 +73,7 @@ impl WayBack {
         grid.session
             .query(&format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput')", literal(&grid.slot)))
             .await?;
-        Ok(WayBack { state: forward.reversed(migration.args, &mut grid, reopening).await?, grid })
+        Ok(WayBack { state: forward.reversed(migration.args, &mut grid, postgres, reopening).await?, grid })
     }
 
     /// Stores the record in PostgreSQL, whose last change the grid has committed.
@@ -186,16 +187,16 @@ async fn verify(
     catch_up(applier, grid).await.map(|()| comparison)
 }
 
-/// Reads the grid's schema, and fails if PostgreSQL lacks a change to it. Also returns a warning, if there is one.
+/// Reads the grid's schema, and fails if PostgreSQL lacks a change to it. Also returns the warnings.
 async fn verify_schema(
     state: &State,
     options: &Args,
     grid: &mut Session,
     target: &mut Session,
-) -> Result<(Schema, Option<String>), Error> {
+) -> Result<(Schema, Vec<String>), Error> {
     let (schema, in_postgres) = tokio::try_join!(Schema::read(grid, options), Schema::read(target, options))?;
-    let warning = schema.require_changes_in(&in_postgres, &state.schema())?;
-    Ok((schema, warning))
+    let warnings = schema.require_changes_in(&in_postgres, &state.schemas(), &options.accept_difference)?;
+    Ok((schema, warnings))
 }
 
 /// `guard` holds the migration's lock in the grid.
@@ -210,8 +211,8 @@ async fn cut_back(
     let options = &state.options(migration.args);
     let comparison = interruptible(verify(migration, state, &mut applier, &mut grid, &mut target)).await?;
     let sequences = copy_sequences(state, &BTreeSet::new(), &mut grid, &mut target).await?;
-    let (schema, warning) = verify_schema(state, options, &mut grid.session, &mut target).await?;
-    if let Some(warning) = warning {
+    let (schema, warnings) = verify_schema(state, options, &mut grid.session, &mut target).await?;
+    for warning in warnings {
         say(&format!("Warning: {warning}"));
     }
     schema::warn_of_roles(&mut target, &mut grid.session, options).await?;

@@ -12,12 +12,14 @@ use crate::session::Session;
 use crate::{Args, Error, say};
 
 const DEFINITION: &str = "definition";
+const PRINTED: &str = "printed definition";
+const MAINTAIN: &str = "MAINTAIN privileges";
 const OWNER: &str = "owner";
 const PRIVILEGES: &str = "privileges";
 /// The aspects that PostgreSQL and the grid report alike. They print expressions differently, and only some versions
 /// have the privilege MAINTAIN.
 const PORTABLE: [&str; 3] = [DEFINITION, OWNER, PRIVILEGES];
-/// The objects or roles that a warning names.
+/// The objects or roles that a warning names, if they may differ without any change.
 const NAMED_MAX: usize = 10;
 
 /// Rows of a role and of one thing that it has, with the role that this thing names, if any.
@@ -30,6 +32,13 @@ const ROLE_PRIVILEGES: &str = "SELECT rolname, privilege, rolname FROM pg_roles,
 
 /// A checksum for each aspect of each object, by [`key`].
 pub(super) struct Schema(pub(super) BTreeMap<String, String>);
+
+/// The record of both servers at the cutover. Both are empty if release 0.4 has made that.
+pub(super) struct AtCutover {
+    pub(super) grid: Schema,
+    /// The result of [`Schema::into_printed`].
+    pub(super) postgres: Schema,
+}
 
 /// Also names the aspect in messages.
 fn key(aspect: &str, object: &str) -> String {
@@ -44,6 +53,18 @@ fn listed(names: &BTreeSet<impl AsRef<str>>) -> String {
     let more = names.len().saturating_sub(NAMED_MAX);
     let shown = Vec::from_iter(names.iter().take(NAMED_MAX).map(AsRef::as_ref)).join("; ");
     if more == 0 { shown } else { format!("{shown}; and {more} more") }
+}
+
+/// Unlike [`listed`], leaves out no name, because the operator has to check each one.
+fn all_listed(names: &BTreeSet<&str>) -> String {
+    Vec::from_iter(names.iter().copied()).join("; the ")
+}
+
+/// The error for the keys in `lacking`, with options that can be pasted into a shell.
+fn refusal(lacking: &BTreeSet<&str>, is_recorded: bool) -> Error {
+    let option = |name: &&str| format!("--accept-difference '{}'", name.replace('\'', r"'\''"));
+    let (names, options) = (all_listed(lacking), Vec::from_iter(lacking.iter().map(option)).join(" "));
+    if is_recorded { Error::ChangedInGrid { names, options } } else { Error::DiffersFromGrid { names, options } }
 }
 
 impl Schema {
@@ -74,33 +95,75 @@ impl Schema {
         }
     }
 
-    /// Fails if this schema of the grid has changed since the cutover, unless PostgreSQL has the same change.
+    /// Keeps only the printed definitions. A cutback compares PostgreSQL's other aspects with the grid's directly.
+    pub(super) fn into_printed(mut self) -> Schema {
+        self.0.retain(|name, _| aspect_and_object(name).0 == PRINTED);
+        self
+    }
+
+    /// Fails if this schema of the grid has changed since the cutover, unless PostgreSQL has the same change or its key
+    /// is `accepted`. Returns warnings that cover every such difference that it lets pass.
     ///
     /// A cutover by release 0.4 has recorded no schema. A difference from PostgreSQL then counts as a change, unless it
-    /// may come from `--skip` or from the printing of expressions. Returns a warning about those.
-    pub(super) fn require_changes_in(&self, postgres: &Schema, at_cutover: &Schema) -> Result<Option<String>, Error> {
-        let (mut uncertain, is_recorded) = (BTreeSet::new(), !at_cutover.0.is_empty());
-        let earlier = if is_recorded { at_cutover } else { postgres };
+    /// is an object that `--skip` may have left out, or may come from the printing of expressions.
+    pub(super) fn require_changes_in(
+        &self,
+        postgres: &Schema,
+        at_cutover: &AtCutover,
+        accepted: &[String],
+    ) -> Result<Vec<String>, Error> {
+        let is_recorded = !at_cutover.grid.0.is_empty();
+        let earlier = if is_recorded { &at_cutover.grid } else { postgres };
+        let has_maintain = postgres.0.keys().any(|name| aspect_and_object(name).0 == MAINTAIN);
+        let [mut lacking, mut waived, mut changed_in_both, mut unsupported, mut uncertain] =
+            [const { BTreeSet::new() }; 5];
         for name in self.0.keys().chain(earlier.0.keys()) {
-            if [earlier, postgres].iter().any(|other| other.0.get(name) == self.0.get(name)) {
+            let (in_grid, in_postgres) = (self.0.get(name), postgres.0.get(name));
+            if in_grid == earlier.0.get(name) || in_grid == in_postgres {
                 continue;
             }
             let (aspect, object) = aspect_and_object(name);
-            if is_recorded || (PORTABLE.contains(&aspect) && self.0.contains_key(&key(DEFINITION, object))) {
-                return Err(Error::Invalid(format!(
-                    "PostgreSQL lacks a change to the {name}. {NOT_CARRIED}; make the same change in PostgreSQL, or \
-                     undo it in the grid, and run --cutback again"
-                )));
+            let is_in_grid = self.0.contains_key(&key(DEFINITION, object));
+            let is_redefined_in_postgres = aspect == PRINTED
+                && in_postgres.is_some()
+                && !at_cutover.postgres.0.is_empty()
+                && in_postgres != at_cutover.postgres.0.get(name);
+            if accepted.contains(name) {
+                waived.insert(name.as_str());
+            } else if !(is_recorded || (PORTABLE.contains(&aspect) && is_in_grid)) {
+                uncertain.insert(object);
+            } else if is_redefined_in_postgres && is_in_grid {
+                // The same statement may be printed differently, so equal checksums cannot be required.
+                changed_in_both.insert(name.as_str());
+            } else if aspect == MAINTAIN && !has_maintain {
+                unsupported.insert(name.as_str());
+            } else {
+                lacking.insert(name.as_str());
             }
-            uncertain.insert(object);
         }
-        Ok((!uncertain.is_empty()).then(|| {
+        if !lacking.is_empty() {
+            return Err(refusal(&lacking, is_recorded));
+        }
+        let mut warnings = Vec::new();
+        for (names, text) in [
+            (waived, "these differences are accepted, and PostgreSQL keeps its own version of each"),
+            (
+                changed_in_both,
+                "these have changed on both servers, which print them differently. Check that PostgreSQL has the same \
+                 change as the grid",
+            ),
+            (unsupported, "these have changed in the grid, but this version of PostgreSQL has no such privilege"),
+        ] {
+            warnings.extend((!names.is_empty()).then(|| format!("{text}: the {}", all_listed(&names))));
+        }
+        warnings.extend((!uncertain.is_empty()).then(|| {
             format!(
                 "the cutover has recorded no schema, and these objects are missing in the grid or printed differently \
                  there. If you have changed them since, do the same in PostgreSQL: {}",
                 listed(&uncertain)
             )
-        }))
+        }));
+        Ok(warnings)
     }
 }
 
@@ -134,13 +197,58 @@ mod tests {
     fn schema(items: &str) -> Schema {
         let entry = |item: &str| {
             let (name, sum) = item.split_once('=').unwrap();
-            (name.replace('/', " of "), sum.to_owned())
+            (name.replace("printed", PRINTED).replace("maintain", MAINTAIN).replace('/', " of "), sum.to_owned())
         };
         Schema(items.split_whitespace().map(entry).collect())
     }
 
-    fn cutback(grid: &str, postgres: &str, at_cutover: &str) -> Result<Option<String>, Error> {
-        schema(grid).require_changes_in(&schema(postgres), &schema(at_cutover))
+    /// Both servers had the schema `at_cutover`.
+    fn cutback_accepting(grid: &str, postgres: &str, at_cutover: &str, accepted: &[&str]) -> Result<String, Error> {
+        let at_cutover = AtCutover { grid: schema(at_cutover), postgres: schema(at_cutover).into_printed() };
+        let accepted = Vec::from_iter(accepted.iter().map(ToString::to_string));
+        Ok(schema(grid).require_changes_in(&schema(postgres), &at_cutover, &accepted)?.join("\n"))
+    }
+
+    fn cutback(grid: &str, postgres: &str, at_cutover: &str) -> Result<String, Error> {
+        cutback_accepting(grid, postgres, at_cutover, &[])
+    }
+
+    #[test]
+    fn only_a_printed_definition_may_change_differently_on_both_servers() {
+        let at_cutover = "definition/v=1 printed/v=1 privileges/v=1";
+        let grid = "definition/v=1 printed/v=2 privileges/v=1";
+        let postgres = "definition/v=1 printed/v=3 privileges/v=1";
+        assert!(cutback(grid, postgres, at_cutover).unwrap().ends_with(": the printed definition of v"));
+        for (grid, postgres) in [
+            (grid, at_cutover),
+            (grid, ""),
+            ("", postgres),
+            ("definition/v=1 printed/v=1 privileges/v=2", "definition/v=1 printed/v=1 privileges/v=3"),
+            ("definition/v=2 printed/v=2 privileges/v=1", "definition/v=3 printed/v=3 privileges/v=1"),
+        ] {
+            assert!(cutback(grid, postgres, at_cutover).is_err(), "{grid}, {postgres}");
+        }
+    }
+
+    #[test]
+    fn maintain_privileges_are_required_only_if_postgresql_has_that_privilege() {
+        let (grid, at_cutover) = ("definition/t=1 maintain/t=2", "definition/t=1 maintain/t=1");
+        assert!(cutback(grid, "definition/t=1", at_cutover).unwrap().ends_with(": the MAINTAIN privileges of t"));
+        assert!(cutback(grid, "definition/t=1 maintain/t=3", at_cutover).is_err());
+    }
+
+    #[test]
+    fn each_difference_has_to_be_accepted_by_name() {
+        let (grid, postgres) = ("definition/t's=1 owner/t's=2 privileges/t's=2", "definition/t's=1 owner/t's=1");
+        let names = ["owner of t's", "privileges of t's"];
+        for at_cutover in ["", postgres] {
+            let error = |accepted| cutback_accepting(grid, postgres, at_cutover, accepted).unwrap_err().to_string();
+            let last = r"--accept-difference 'privileges of t'\''s'";
+            assert!(error(&[]).ends_with(&format!(r"--accept-difference 'owner of t'\''s' {last}")));
+            assert!(error(&names[..1]).ends_with(&format!("add {last}")));
+            let warning = cutback_accepting(grid, postgres, at_cutover, &names).unwrap();
+            assert!(warning.ends_with(": the owner of t's; the privileges of t's"), "{warning}");
+        }
     }
 
     #[test]
@@ -149,9 +257,9 @@ mod tests {
         for grid in ["definition/t=2 definition/i=1", "definition/t=1", "definition/t=1 definition/i=1 definition/j=1"]
         {
             assert!(cutback(grid, at_cutover, at_cutover).is_err(), "{grid}");
-            assert_eq!(cutback(grid, grid, at_cutover).unwrap(), None, "{grid}");
+            assert_eq!(cutback(grid, grid, at_cutover).unwrap(), "", "{grid}");
         }
-        assert_eq!(cutback(at_cutover, "definition/t=7 definition/skipped=1", at_cutover).unwrap(), None);
+        assert_eq!(cutback(at_cutover, "definition/t=7 definition/skipped=1", at_cutover).unwrap(), "");
     }
 
     #[test]
@@ -161,8 +269,8 @@ mod tests {
             assert!(cutback(grid, postgres, "").is_err(), "{grid}");
         }
         for grid in ["", "definition/t=1 privileges/t=1 printed/t=2"] {
-            assert!(cutback(grid, postgres, "").unwrap().unwrap().ends_with(": t"), "{grid}");
+            assert!(cutback(grid, postgres, "").unwrap().ends_with(": t"), "{grid}");
         }
-        assert_eq!(cutback(postgres, postgres, "").unwrap(), None);
+        assert_eq!(cutback(postgres, postgres, "").unwrap(), "");
     }
 }

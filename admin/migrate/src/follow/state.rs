@@ -11,7 +11,7 @@ use quorate_replication::pgoutput::Relation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::publisher::Publisher;
-use super::schema::Schema;
+use super::schema::{AtCutover, Schema};
 use crate::dump::Entry;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan};
 use crate::session::{Session, literal};
@@ -96,7 +96,13 @@ impl State {
     }
 
     /// The facts of the opposite direction, from the `grid`'s complete copy. `reopening` reopens PostgreSQL's database.
-    pub(super) async fn reversed(&self, args: &Args, grid: &mut Publisher, reopening: &str) -> Result<State, Error> {
+    pub(super) async fn reversed(
+        &self,
+        args: &Args,
+        grid: &mut Publisher,
+        postgres: Schema,
+        reopening: &str,
+    ) -> Result<State, Error> {
         let mut state = State { slot: grid.slot.clone(), ..State::default() };
         state.add("source", "slot", grid.slot.clone());
         state.add("target", "reopening", reopening.to_owned());
@@ -110,6 +116,9 @@ impl State {
         }
         for (name, sum) in Schema::read(&mut grid.session, &self.options(args)).await?.0 {
             state.add("schema", &name, sum);
+        }
+        for (name, sum) in postgres.into_printed().0 {
+            state.add("target schema", &name, sum);
         }
         state.read_keys(&mut grid.session).await.map(|()| state)
     }
@@ -131,9 +140,9 @@ impl State {
         self.get("target", "reopening").map_or("", String::as_str)
     }
 
-    /// In the opposite direction, the grid's schema at the cutover. Empty if release 0.4 has made that.
-    pub(super) fn schema(&self) -> Schema {
-        Schema(self.all("schema"))
+    /// In the opposite direction, the schemas at the cutover.
+    pub(super) fn schemas(&self) -> AtCutover {
+        AtCutover { grid: Schema(self.all("schema")), postgres: Schema(self.all("target schema")) }
     }
 
     /// The result of [`set_pause_checksum`].

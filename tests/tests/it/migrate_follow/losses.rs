@@ -2,6 +2,7 @@
 
 use super::LEFTOVERS;
 use super::stepped::{APPLIED, CLOSING, Migration, RENAMING, Side};
+use crate::migrate::expect_run;
 
 const READY: &str = "Database moved is ready";
 const OPEN: &str = "PostgreSQL's database is open. Point";
@@ -96,6 +97,53 @@ async fn a_cutback_stops_at_schema_changes_that_postgresql_lacks() {
     migration.write(Side::Grid, "ALTER TABLE t DUPLICATE").await;
     migration.write(Side::Grid, "ALTER ROLE guest LOGIN").await;
     migration.run("--cutback", 0, &["guest has LOGIN only in the grid", OPEN]).await;
+    migration.grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_cutback_warns_of_a_view_that_was_replaced_on_both_servers() {
+    let migration = Migration::new().await;
+    // PostgreSQL prints a cast after the string in this row, and the grid does not.
+    let view =
+        |name, limit| format!("CREATE OR REPLACE VIEW {name} AS SELECT id FROM t WHERE (v::text, id) < ('{limit}', 0)");
+    migration.write(Side::Postgres, &view("small", 1)).await;
+    migration.cut_over_with_way_back().await;
+    let changes = format!("{}; {}", view("small", 2), view("added", 3));
+    migration.write(Side::Grid, &changes).await;
+    migration.run("--cutback", 1, &["PostgreSQL lacks a change", "definition of VIEW public.added"]).await;
+    migration.write(Side::Postgres, &view("added", 3)).await;
+    migration.run("--cutback", 1, &["PostgreSQL lacks a change to the printed definition of VIEW public."]).await;
+    migration.write(Side::Postgres, &changes).await;
+    let names = "the printed definition of VIEW public.added; the printed definition of VIEW public.small";
+    migration.run("--cutback", 0, &["Warning: these have changed on both servers", names, OPEN]).await;
+    migration.grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_cutback_without_a_recorded_schema_accepts_only_the_named_differences() {
+    const SKIPPED: &str = "privileges of TABLE public.t";
+    let migration = Migration::new().await;
+    let mut cutover = migration.command("--follow --cutover --reverse");
+    cutover.args(["--skip", "ACL public.TABLE t #1"]);
+    super::start(&mut cutover, "Applying the grid's changes").await.kill().await.unwrap();
+    // This leaves the record that release 0.4 writes.
+    migration.write(Side::Postgres, "DELETE FROM quorate_migrate.fact WHERE kind IN ('schema', 'target schema')").await;
+    migration.run("--cutback", 1, &["as after --skip", &format!("add --accept-difference '{SKIPPED}'")]).await;
+
+    let run_accepting = async |option, code, parts: &[&str]| {
+        expect_run(migration.command(option).args(["--accept-difference", SKIPPED]), code, parts).await;
+    };
+    run_accepting("--reverse", 2, &["--accept-difference"]).await;
+    migration.write(Side::Grid, "REVOKE EXECUTE ON FUNCTION fee FROM PUBLIC").await;
+    run_accepting("--cutback", 1, &["add --accept-difference 'privileges of ROUTINE public.fee()'"]).await;
+    migration.write(Side::Postgres, "REVOKE EXECUTE ON FUNCTION fee FROM PUBLIC").await;
+    run_accepting("--cutback", 0, &["Warning: these differences are accepted", SKIPPED, OPEN]).await;
+    assert_eq!(
+        migration.value(Side::Postgres, "SELECT has_table_privilege('guest', 't', 'SELECT')::text").await,
+        "true"
+    );
     migration.grid.finish().await;
 }
 
