@@ -132,7 +132,8 @@ if grep -q '^ *host *=' quorate.toml && ! {{ has 'host = "{host}"' && has 'grid 
     exit 1
 fi
 put() {{ [ -e "$1" ] || {{ cat >"$1.new"; chown quorate: "$1.new"; mv "$1.new" "$1"; }}; }}
-install -d -o quorate -g quorate -m 0700 certificates {MARKS}
+install -d -o quorate -g quorate -m 0700 certificates
+install -d -o quorate -g quorate -m 0755 {MARKS}
 {files}has 'host = "{host}"' || cat >>quorate.toml <<'END OF FILE'
 
 {keys}END OF FILE

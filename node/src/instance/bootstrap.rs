@@ -123,6 +123,11 @@ impl Bootstrap {
                 founders.former_members.join(", "),
                 Refused::EmptyDirectory.hint()
             );
+            anyhow::ensure!(
+                founders.mark_errors.is_empty(),
+                "grid {name} is not created: {}",
+                founders.mark_errors.join("; ")
+            );
             if let Some(caller) = port.peers.early_caller() {
                 anyhow::bail!(
                     "grid {name} is not created, because instance {} of the running grid {} expects a member at this \

@@ -417,7 +417,7 @@ impl Instance {
             databases: self.databases.clone(),
             credentials: self.credentials.clone(),
             supervisor: self.config.supervision.reached_at().map(ToString::to_string),
-            mark: founding.mark().clone(),
+            mark: (!bootstrap::awaits_grid_create()).then(|| founding.mark().clone()),
             bootstraps_alone: self.config.bootstraps_alone(),
         };
         self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));

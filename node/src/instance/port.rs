@@ -79,7 +79,7 @@ impl OperatorPort {
         name: String,
         k: u32,
     ) -> Result<Arc<Model>, PortError> {
-        let Founders { instances, level, former_members } = founders;
+        let Founders { instances, level, former_members, .. } = founders;
         let membership = Membership {
             uuid: Uuid::new_v4(),
             name,

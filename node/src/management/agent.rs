@@ -202,7 +202,7 @@ pub struct Report {
     /// Its configuration creates a grid without asking another instance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bootstraps_alone: bool,
-    /// A warning if it cannot write its bootstrap mark.
+    /// A warning if its bootstrap mark is missing, or would be lost with its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark_warning: Option<String>,
 }
@@ -258,8 +258,8 @@ pub struct Agent {
     pub credentials: Option<Arc<quorate_tls::Credentials>>,
     /// Whose address is reported.
     pub supervisor: Option<String>,
-    /// The bootstrap mark, whose failed writes are reported.
-    pub mark: Arc<super::bootstrap_mark::BootstrapMark>,
+    /// The bootstrap mark, whose warning is reported. `None` if only `gridCreate` creates a grid.
+    pub mark: Option<Arc<super::bootstrap_mark::BootstrapMark>>,
     /// See [`Report::bootstraps_alone`].
     pub bootstraps_alone: bool,
 }
@@ -363,7 +363,7 @@ impl Agent {
             is_starved: self.seat.surroundings.raft.is_starved(),
             supervisor: self.supervisor.clone(),
             bootstraps_alone: self.bootstraps_alone,
-            mark_warning: self.mark.warning(),
+            mark_warning: self.mark.as_ref().and_then(|mark| mark.warning(self.seat.orders()?.instances.len())),
         };
         self.seat.surroundings.raft.set_unfit(report.disk_hangs || report.elements.is_short_of_room);
         *self.seat.last_report.lock() = Some(report.clone());

@@ -86,6 +86,8 @@ enum Answer {
         management_peers: Option<Vec<String>>,
         #[serde(default)]
         has_mark: bool,
+        #[serde(default)]
+        mark_error: Option<String>,
     },
     Done,
     Joined(Membership),
@@ -116,6 +118,8 @@ pub struct Greeting {
     pub management_peers: Option<Vec<String>>,
     /// Its bootstrap mark shows that it has belonged to the grid that it `wants`.
     pub has_mark: bool,
+    /// Why it cannot check for that mark.
+    pub mark_error: Option<String>,
 }
 
 /// The instances that can create a grid together.
@@ -126,6 +130,8 @@ pub struct Founders {
     pub level: FeatureLevel,
     /// The names of those that have belonged to an earlier grid of this name.
     pub former_members: Vec<String>,
+    /// An error for each that cannot check whether it has.
+    pub mark_errors: Vec<String>,
 }
 
 /// This instance's part.
@@ -188,6 +194,7 @@ impl Founding {
             level: NEWEST_LEVEL,
             management_peers,
             has_mark,
+            mark_error: self.mark.read_error(),
         }
     }
 
@@ -216,9 +223,13 @@ impl Founding {
         let level = greetings().map(|greeting| greeting.level).min();
         let marked = greetings().filter(|greeting| greeting.has_mark);
         let former_members = marked.map(|greeting| gathering::full_name(&greeting.spec)).collect();
+        let mark_error = |greeting: &Greeting| {
+            Some(format!("{} {}", gathering::full_name(&greeting.spec), greeting.mark_error.as_ref()?))
+        };
+        let mark_errors = greetings().filter_map(mark_error).collect();
         let instances = gathering::founders(name, &self.spec, answers, waiting)?;
         let level_max = if quorate_txn::failpoint::holds("grid.level") { NEWEST_LEVEL - 1 } else { NEWEST_LEVEL };
-        Ok(Founders { instances, level: level.unwrap_or(FIRST_LEVEL).min(level_max), former_members })
+        Ok(Founders { instances, level: level.unwrap_or(FIRST_LEVEL).min(level_max), former_members, mark_errors })
     }
 
     /// Whether this instance is in a grid.
@@ -240,13 +251,14 @@ impl Founding {
     }
 
     async fn answer(&self, ask: Ask) -> Result<Answer, String> {
-        let hello = |Greeting { spec, grid, wants, level, management_peers, has_mark }| Answer::Hello {
+        let hello = |Greeting { spec, grid, wants, level, management_peers, has_mark, mark_error }| Answer::Hello {
             spec,
             grid,
             wants,
             level,
             management_peers,
             has_mark,
+            mark_error,
         };
         match ask {
             Ask::Hello => Ok(hello(self.greeting())),
@@ -384,8 +396,8 @@ async fn ask_active(peers: &Peers, address: &str, wish: &Ask) -> anyhow::Result<
 
 async fn greet(peers: &Peers, address: &str, with: &Ask) -> anyhow::Result<Greeting> {
     match ask(peers, address, with).await? {
-        Answer::Hello { spec, grid, wants, level, management_peers, has_mark } => {
-            Ok(Greeting { spec, grid, wants, level, management_peers, has_mark })
+        Answer::Hello { spec, grid, wants, level, management_peers, has_mark, mark_error } => {
+            Ok(Greeting { spec, grid, wants, level, management_peers, has_mark, mark_error })
         }
         answer => anyhow::bail!("unexpected answer of the instance at {address}: {answer:?}"),
     }

@@ -115,6 +115,7 @@ mod tests {
             level: 1,
             management_peers: Some(vec![String::new(); 3]),
             has_mark: false,
+            mark_error: None,
         }
     }
 
