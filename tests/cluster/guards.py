@@ -84,6 +84,28 @@ def check_rollouts(api: Api) -> None:
     expect_refusal(lambda: helm("upgrade", "rolling", "replicas=6"), "upgrade to this chart first")
 
 
+def check_create_job(api: Api) -> None:
+    def creates_grid() -> bool:
+        """Whether the release has a Job whose token is the one that its pod would read now."""
+        jobs = api.call("GET", f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs?labelSelector=creates=single")["items"]
+        token = kubectl("get", "configmap/single-last-upgrade", "--ignore-not-found", "-o=jsonpath={.data.token}")
+        variables = [entry for job in jobs for entry in job["spec"]["template"]["spec"]["containers"][0]["env"]]
+        return any(entry["name"] == "OWN_TOKEN" and entry.get("value", "") == token for entry in variables)
+
+    # The second installation finds the token that the first has left.
+    for _ in range(2):
+        helm("install", "single", "replicas=1,managers=1,bootstrap.k=1")
+        expect(creates_grid(), "an installation creates the grid")
+        helm("upgrade", "single", "image.tag=2")
+        expect(creates_grid(), "an upgrade creates a grid that is still due")
+        # The hook could not run here, and passes an only pod that does not answer.
+        run(["helm", "rollback", "single", "1", "--no-hooks", f"--namespace={NAMESPACE}"])
+        expect(not creates_grid(), "a rollback creates no grid")
+        helm("upgrade", "single", "image.tag=3")
+        expect(not creates_grid(), "an upgrade does not renew the Job of a rollback")
+        run(["helm", "uninstall", "single", f"--namespace={NAMESPACE}"])
+
+
 def check_manifest(api: Api, folder: Path) -> None:
     """Applies it over a manifest that has rolling updates, as those up to release 0.4 do."""
     lines = MANIFEST.read_text().splitlines(keepends=True)
@@ -101,4 +123,5 @@ def check(api: Api, folder: Path) -> None:
     until("the namespace has its account", lambda: api.call("GET", f"{API}/serviceaccounts")["items"])
     check_fixed_values()
     check_rollouts(api)
+    check_create_job(api)
     check_manifest(api, folder)

@@ -98,9 +98,16 @@ class Pod:
                 (folder / key).chmod(secret["defaultMode"])
         return folder
 
+    def _value(self, variable: Object) -> str:
+        if reference := variable.get("valueFrom", {}).get("configMapKeyRef"):
+            found = self._kubelet.api.call("GET", f"{API}/configmaps?fieldSelector=metadata.name={reference['name']}")
+            return str(found["items"][0]["data"][reference["key"]]) if found["items"] else ""
+        # The API server omits an empty value. The only other source is the pod's name.
+        return self.name if "valueFrom" in variable else str(variable.get("value", ""))
+
     def _start(self, container: Object, volumes: dict[str, Path]) -> "subprocess.Popen[bytes]":
         image = self._kubelet.image
-        variables = {entry["name"]: entry.get("value", self.name) for entry in container.get("env", [])}
+        variables = {entry["name"]: self._value(entry) for entry in container.get("env", [])}
         words = [*container.get("command", image.entrypoint), *container.get("args", [])]
         words = [re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], word) for word in words]
         mounts = [(volumes[mount["name"]], mount["mountPath"]) for mount in container.get("volumeMounts", [])]

@@ -83,7 +83,11 @@ spec:
         - { name: QUORATE_AT, value: {{ include "quorate.managers" $root | quote }} }
         - { name: QUORATE_CERTIFICATES, value: /certificates }
         {{- range $name, $value := index . 2 }}
+        {{- if kindIs "map" $value }}
+        - { name: {{ $name }}, valueFrom: {{ toJson $value }} }
+        {{- else }}
         - { name: {{ $name }}, value: {{ quote $value }} }
+        {{- end }}
         {{- end }}
       {{- include "quorate.containerSecurity" $root | nindent 6 }}
       volumeMounts:

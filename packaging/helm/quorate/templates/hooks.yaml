@@ -11,7 +11,8 @@
 {{- range $name, $hook := $hooks }}
 {{- /* The restarts of an upgrade are checked in guards.yaml. */}}
 {{- $restarts := and (eq $name "rollback") (eq (include "quorate.updateStrategy" $) "RollingUpdate") }}
-{{- $variables := dict "SETS" (join " " $sets) "PODS" $pods "RESTARTS" $restarts }}
+{{- $domain := include "quorate.domain" $ }}
+{{- $variables := dict "SETS" (join " " $sets) "PODS" $pods "DOMAIN" $domain "RESTARTS" $restarts }}
 ---
 apiVersion: batch/v1
 kind: Job
