@@ -7,6 +7,7 @@ use futures::executor::block_on;
 use futures::future::{BoxFuture, join, pending};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
+use quorate_sql::parse::depth::with_statement_stack;
 use quorate_sql::session::{Environment, Execution, RowStream, Session, Timer, TransactionStatus};
 use quorate_sql::storage::Database as _;
 use quorate_sql::value::Value;
@@ -273,6 +274,11 @@ fn rows_and_keys_have_a_longest_length() {
 
 #[test]
 fn deep_expressions_are_refused_not_overflowed() {
+    // Unoptimized frames do not fit a test's stack, which is much smaller than that of a server's threads.
+    if cfg!(debug_assertions) { with_statement_stack(run_deep_expressions) } else { run_deep_expressions() }
+}
+
+fn run_deep_expressions() {
     let mut session = session(&MemoryDatabase::new());
     let mut code = |sql: &str| block_on(run(&mut session, sql)).map(drop).map_err(|error| error.code);
     let too_deep = Err(SqlState::STATEMENT_TOO_COMPLEX);

@@ -12,10 +12,12 @@ use super::dialect::is_isnull;
 use super::strings::text_of;
 use crate::error::{Error, SqlState};
 
+/// Unoptimized code has much larger stack frames.
+const FRAME_SCALE: usize = if cfg!(debug_assertions) { 4 } else { 1 };
 /// The stack size of threads that run statements. Only the pages that a thread has touched take memory.
-pub const THREAD_STACK: usize = 64 << 20;
+pub const THREAD_STACK: usize = FRAME_SCALE * (64 << 20);
 /// The stack that one statement may use within the limits on depth, without the routines that it calls.
-pub(super) const STATEMENT_STACK: usize = 48 << 20;
+pub(super) const STATEMENT_STACK: usize = FRAME_SCALE * (48 << 20);
 
 /// The most that the levels from a tree's root to a leaf may weigh.
 const MAX_WEIGHT: usize = 90_000;
