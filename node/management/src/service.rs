@@ -33,7 +33,6 @@ mod versions;
 
 pub use admin::{ACTIVE_TIMEOUT, AdminService};
 pub use caller::{AccessLevel, Caller};
-pub use contents::{LossScope, SetContents};
 pub use guard::Guarded;
 pub use live::{LiveView, SILENT, SlotReport, Unreachable};
-pub use port::{BackupPort, BackupRun, Depth, Port, PortError, SetHashes};
+pub use port::{BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes};

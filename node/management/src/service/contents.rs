@@ -9,39 +9,12 @@ use futures::future::join_all;
 
 use super::admin::AdminService;
 use super::map_summary::slots_of;
+use super::port::LossScope;
 use super::status::{Outage, lost_sets};
 use crate::model::{Database, DatabaseNumber, Model, SetId};
 
 /// The status is shown without tables if the catalog takes longer to read.
 const STATUS_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// The replica sets that remain after a loss.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LossScope {
-    /// An available set, in which the catalog is read.
-    pub source: SetId,
-    /// The sets that keep their data.
-    pub kept: Vec<SetId>,
-    /// The available sets in which the bounds of sequences are read.
-    pub bounds_in: Vec<SetId>,
-}
-
-/// The objects that depend on the lost replica sets. Each list is ordered by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SetContents {
-    /// The tables whose home is in a lost set.
-    pub whole_tables: Vec<String>,
-    /// The tables that have a share of their rows in the lost sets.
-    pub hashed_tables: Vec<String>,
-    /// The sequences whose counters are in a lost set, and for which no bound was found.
-    pub unbounded_sequences: Vec<String>,
-}
-
-impl SetContents {
-    pub(super) fn has_no_tables(&self) -> bool {
-        self.whole_tables.is_empty() && self.hashed_tables.is_empty()
-    }
-}
 
 impl LossScope {
     /// `None` if no set can supply the catalog. A set that is evicted may be available.

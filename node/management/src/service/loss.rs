@@ -9,11 +9,10 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::{AdminService, loaded};
-use super::contents::LossScope;
 use super::inquiry;
 use super::map_summary::{hosts, plan, slots_of};
 use super::messages::{InstanceRequest, InstanceResponse, SurvivingCopy};
-use super::port::PortError;
+use super::port::{LossScope, PortError};
 use crate::commands::distribution::{Change, DistributionError};
 use crate::commands::validation::require;
 use crate::commands::{Command, Refused, durability};

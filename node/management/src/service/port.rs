@@ -9,7 +9,6 @@ use quorate_proto::admin as pb;
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
-use super::contents::{LossScope, SetContents};
 use super::live::LiveView;
 use super::messages::{InstanceRequest, InstanceResponse};
 use super::survey::Survey;
@@ -55,6 +54,34 @@ pub struct SetHashes {
     pub hashes: BTreeMap<ElementNumber, Result<String, String>>,
     /// Why the set could not be compared; empty when it was.
     pub message: String,
+}
+
+/// The replica sets that remain after a loss.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LossScope {
+    /// An available set, in which the catalog is read.
+    pub source: SetId,
+    /// The sets that keep their data.
+    pub kept: Vec<SetId>,
+    /// The available sets in which the bounds of sequences are read.
+    pub bounds_in: Vec<SetId>,
+}
+
+/// The objects that depend on the lost replica sets. Each list is ordered by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SetContents {
+    /// The tables whose home is in a lost set.
+    pub whole_tables: Vec<String>,
+    /// The tables that have a share of their rows in the lost sets.
+    pub hashed_tables: Vec<String>,
+    /// The sequences whose counters are in a lost set, and for which no bound was found.
+    pub unbounded_sequences: Vec<String>,
+}
+
+impl SetContents {
+    pub(super) fn has_no_tables(&self) -> bool {
+        self.whole_tables.is_empty() && self.hashed_tables.is_empty()
+    }
 }
 
 /// A running management group, as the service sees it. Implemented by the server.

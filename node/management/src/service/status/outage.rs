@@ -5,8 +5,8 @@
 use super::view::DatabaseView;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Model, ReplicaSet, SetId};
-use crate::service::contents::SetContents;
 use crate::service::live::LiveView;
+use crate::service::port::SetContents;
 
 /// The most tables that one warning names.
 const TABLES_NAMED: usize = 10;
