@@ -87,9 +87,11 @@ demo:
 
 # Tests are marked `#[ignore]` only to keep them from plain `cargo test`, which installs and schedules nothing.
 # .config/nextest.toml says which tests each profile runs, and how many at once.
-NEXTEST = runnable=$$(scripts/runnable-tests); cargo nextest run --workspace --run-ignored all -E "$$runnable"
-# Only these test binaries have tests that need optimized code.
-RELEASE_TESTS := --test it --test grid
+NEXTEST = runnable=$$(scripts/runnable-tests); cargo nextest run --run-ignored all -E "$$runnable"
+# The test binaries that need optimized code. Cargo selects unit tests only by package; the last two packages make it
+# choose the same features as for the whole workspace, so that no dependency is compiled again.
+RELEASE_TESTS := --workspace --test it --test grid --test sql
+RELEASE_UNIT_TESTS := --lib -p quorate-txn -p quorate-management -p quorate-simulate -p quorate-files
 
 .PHONY: test
 test: build-tests
@@ -97,7 +99,7 @@ ifeq ($(ARGS),)
 	cargo nextest run --workspace --run-ignored all
 else
 	@scripts/install-prerequisites test
-	$(NEXTEST) --profile full $(ARGS)
+	$(NEXTEST) --workspace --profile full $(ARGS)
 endif
 
 .PHONY: build-tests
@@ -107,7 +109,7 @@ build-tests:
 
 .PHONY: test-quick
 test-quick: build-tests
-	cargo nextest run --workspace --run-ignored all --profile quick $(ARGS)
+	cargo nextest run --workspace --run-ignored all $(if $(ARGS),--profile quick $(ARGS),-E 'not binary(/^(it|grid)$$/)')
 
 .PHONY: test-sql
 test-sql:
@@ -117,7 +119,8 @@ test-sql:
 
 .PHONY: test-release
 test-release: build-release-tests
-	$(NEXTEST) --release $(RELEASE_TESTS) --profile full $(ARGS)
+	$(NEXTEST) --release $(RELEASE_UNIT_TESTS) --profile full $(if $(ARGS),--no-tests warn $(ARGS))
+	$(NEXTEST) --release $(RELEASE_TESTS) --profile full $(if $(ARGS),--no-tests warn $(ARGS))
 	$(if $(ARGS),,tests/queries/run --quorate "$(BIN)/quorate")
 
 .PHONY: test-long
@@ -128,7 +131,8 @@ test-long: build-release-tests
 .PHONY: build-release-tests
 build-release-tests:
 	@scripts/install-prerequisites build test nextest
-	@scripts/build release $(RELEASE_TESTS) --example manuals
+	@scripts/build release $(filter-out --workspace,$(RELEASE_TESTS)) --example manuals
+	cargo test --release --no-run $(RELEASE_UNIT_TESTS)
 
 # A run that finds something ends it, and keeps its directory.
 TIME ?= 10m
