@@ -113,7 +113,8 @@ fn every_port_is_for_this_machine_unless_the_configuration_says_otherwise() {
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_get_nothing_and_viewers_change_nothing() {
     const FOR_VIEWERS: &str = "ConfigCheck FailoverLog ModelShow DbAdvise DbBackup DbConnections DbDetails \
-        DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance GridDisplay GridEvents GridUpgrade MgmtStatus";
+        DbDisconnectStatus DbDistribute DbEpochs DbStatus GridBalance GridDisplay GridEvents GridIdentity GridUpgrade \
+        MgmtStatus";
     let mut grid = secured(Options::default()).await;
     let display = grid.admin().display().await.unwrap();
     let active: usize =

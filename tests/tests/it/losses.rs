@@ -274,7 +274,9 @@ async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that
         let invoices =
             format!("CREATE SEQUENCE s{n}; CREATE TABLE invoice{n} (code text DEFAULT 'I' || nextval('s{n}'))");
         grid.session(1).batch(&invoices).await.unwrap();
+        grid.session(2).batch(&format!("INSERT INTO invoice{n} DEFAULT VALUES")).await.unwrap();
     }
+    crate::sequence_losses::await_bounds(&grid, "dbDistribute demo -evict localhost.instance2").await;
     grid.kill(2);
     grid.expect_error("load failed");
     std::fs::remove_dir_all(grid.instance(2).data().join("elements/2")).unwrap();
@@ -283,7 +285,10 @@ async fn t105_a_set_whose_files_are_all_gone_is_founded_anew_by_the_command_that
     refused(&grid, "dbRevive demo -yes", "Error 52").await;
     let command = last_resort(&grid).await.replace(" -only", " -replaceWith localhost.instance2 -only");
     let said = grid.admin().must(&format!("{command} -yes")).await;
-    assert!(said.contains("set it with setval") && !said.contains("parent_id_seq"), "{said}");
+    assert!(!said.contains("setval"), "{said}");
+    for n in 0..24 {
+        assert!(grid.session(2).number(&format!("SELECT nextval('s{n}')")).await.unwrap() > 1, "s{n} repeats");
+    }
     assert_eq!(grid.session(2).number("SELECT count(*) FROM kind").await.unwrap(), 5);
     grid.session(2).batch("INSERT INTO parent (kind) SELECT 1 FROM generate_series(1, 50)").await.unwrap();
     grid.finish().await;
