@@ -6,6 +6,8 @@
 //!
 //! A remembered row is in the read set, so it is validated whenever the snapshot moves, and at the commit.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use futures::future::try_join_all;
 
@@ -245,7 +247,10 @@ impl Transaction {
             true => Operation::ReleaseLocks(txn, Box::new(LockRelease { number, keys, ..LockRelease::default() })),
             false => Operation::UnlockKeys { txn, keys },
         };
-        let calls = Vec::from_iter(surplus.into_iter().map(|(at, keys)| (&*self.parts[at].link, release(keys))));
+        // A part may be listed several times, and its leader ignores a second release with the same number.
+        let mut by_part: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
+        surplus.into_iter().for_each(|(at, keys)| by_part.entry(at).or_default().extend(keys));
+        let calls = Vec::from_iter(by_part.into_iter().map(|(at, keys)| (&*self.parts[at].link, release(keys))));
         self.shared.ask_all(Some(txn), &calls, false).await.map(drop)
     }
 
