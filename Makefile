@@ -4,7 +4,7 @@
 #   make demo     a grid of three instances on this machine, with a SQL prompt              (ARGS="--no-shell --data DIR …")
 #   make test     unit tests, golden scripts, short simulations, real grids under kill -9   (ARGS="name of any test")
 #   make test-quick  only the tests that start no server                                    (ARGS="name of a test")
-#   make test-sql    only the golden scripts, with the least building                       (ARGS="schema/views")
+#   make test-sql    only the golden scripts, with the least building                       (ARGS="views")
 #   make test-release  the tests that need optimized code; CI runs them after make test     (ARGS="name of a test")
 #   make test-long   million-row tests and the torture canaries, which CI leaves out        (ARGS="name of a test")
 #   make test-cluster  the image and the Helm chart on a Kubernetes control plane; as root  (ARGS=--update)
