@@ -188,7 +188,7 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
 /// Reads a counter, and has its bound raised in the background where it is absent or too low.
 ///
 /// # Errors
-/// Those of transactions.
+/// Fails if the transaction that reads the counter fails.
 pub async fn renew_bound(database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
     let Counter { epoch, last, .. } = read(database, sequence, || None).await?;
     let request = Bound { epoch, value: last }.request(sequence.steps);

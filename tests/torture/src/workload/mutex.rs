@@ -1,7 +1,7 @@
 //! Clients lock one row or table, and then read and write a counter in another table without a lock.
 //!
-//! What they lock never changes, so only the lock itself keeps them apart. At READ COMMITTED, two clients that both
-//! hold it lose an update, or see a counter change under their lock.
+//! The locked row or table never changes, so only the lock keeps the clients apart. At READ COMMITTED, two clients that
+//! both hold the lock lose an update, or see a counter change while they hold it.
 
 use std::collections::HashMap;
 
