@@ -47,35 +47,47 @@ WITH namespace AS (
             defaclacl
         FROM pg_default_acl LEFT JOIN namespace n ON n.oid = defaclnamespace
         WHERE defaclnamespace = 0 OR n.oid IS NOT NULL
+), table_index AS (
+    SELECT indexrelid, indisunique, indisreplident, format('INDEX %s', indexrelid::regclass) AS label
+    FROM pg_index JOIN relation r ON r.oid = indrelid WHERE indisvalid OR relkind = 'p'
+), user_constraint AS (
+    SELECT c.oid, contype, condeferrable, condeferred, format('CONSTRAINT %I of %s', conname, o.label) AS label
+    FROM pg_constraint c
+        JOIN (SELECT oid, label FROM relation UNION ALL SELECT oid, label FROM user_type) o
+            ON o.oid = greatest(conrelid, contypid)
+    WHERE contype NOT IN ('n', 't') AND conparentid = 0
+), object_comment (label, text) AS (
+    SELECT 'the database', shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = current_database()
+    UNION ALL SELECT format('SCHEMA %I', nspname), obj_description(oid, 'pg_namespace') FROM namespace
+    UNION ALL SELECT label, obj_description(oid, 'pg_class') FROM relation
+    UNION ALL SELECT label, attname::text || ' ' || col_description(attrelid, attnum) FROM attribute
+    UNION ALL SELECT label, obj_description(indexrelid, 'pg_class') FROM table_index
+    UNION ALL SELECT label, obj_description(oid, 'pg_constraint') FROM user_constraint
+    UNION ALL SELECT label, obj_description(oid, 'pg_proc') FROM routine
+    UNION ALL SELECT label, obj_description(oid, 'pg_type') FROM user_type
 ), object (label, exact, printed) AS (
-    SELECT 'the database', '', shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = current_database()
-    UNION ALL SELECT format('SCHEMA %I', nspname), '', obj_description(oid, 'pg_namespace') FROM namespace
+    SELECT 'the database', '', ''
+    UNION ALL SELECT format('SCHEMA %I', nspname), '', '' FROM namespace
     UNION ALL SELECT format('EXTENSION %I', extname), '', '' FROM pg_extension
     UNION ALL SELECT label, concat_ws(' ', relkind, relrowsecurity, relforcerowsecurity),
-            concat_ws(' ', bound, obj_description(oid, 'pg_class'), CASE relkind WHEN 'r' THEN relreplident::text
+            concat_ws(' ', bound, CASE relkind WHEN 'r' THEN relreplident::text
                 WHEN 'p' THEN pg_get_partkeydef(oid) WHEN 'm' THEN pg_get_viewdef(oid)
-                WHEN 'v' THEN concat_ws(' ', reloptions, pg_get_viewdef(oid)) END)
+                WHEN 'v' THEN pg_get_viewdef(oid) END)
         FROM relation
     UNION ALL SELECT label, concat_ws(' ', ordinal, attname, attnotnull, attidentity, attgenerated),
             concat_ws(' ', attname, format_type(atttypid, atttypmod), nullif(collname, 'default'),
-                pg_get_expr(adbin, adrelid), col_description(attrelid, attnum))
+                pg_get_expr(adbin, adrelid))
         FROM attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
             LEFT JOIN pg_collation c ON c.oid = attcollation
     UNION ALL SELECT label, inhparent::regclass::text, '' FROM pg_inherits JOIN relation r ON r.oid = inhrelid
     UNION ALL SELECT label, concat_ws(' ', seqtypid::regtype, seqstart, seqincrement, seqmin, seqmax, seqcycle),
             seqcache::text
         FROM pg_sequence JOIN relation r ON r.oid = seqrelid
-    UNION ALL SELECT format('INDEX %s', indexrelid::regclass), indisunique::text,
-            concat_ws(' ', pg_get_indexdef(indexrelid), nullif(indisreplident, false),
-                obj_description(indexrelid, 'pg_class'))
-        FROM pg_index JOIN relation r ON r.oid = indrelid WHERE indisvalid OR relkind = 'p'
-    UNION ALL SELECT format('CONSTRAINT %I of %s', conname, label),
-            concat_ws(' ', contype, condeferrable, condeferred),
-            concat_ws(' ', pg_get_constraintdef(c.oid), obj_description(c.oid, 'pg_constraint'))
-        FROM pg_constraint c
-            JOIN (SELECT oid, label FROM relation UNION ALL SELECT oid, label FROM user_type) o
-                ON o.oid = greatest(conrelid, contypid)
-        WHERE contype NOT IN ('n', 't') AND conparentid = 0
+    UNION ALL SELECT label, indisunique::text,
+            concat_ws(' ', pg_get_indexdef(indexrelid), nullif(indisreplident, false))
+        FROM table_index
+    UNION ALL SELECT label, concat_ws(' ', contype, condeferrable, condeferred), pg_get_constraintdef(oid)
+        FROM user_constraint
     UNION ALL SELECT format('TRIGGER %I of %s', tgname, label), tgenabled::text, pg_get_triggerdef(t.oid)
         FROM pg_trigger t JOIN relation r ON r.oid = tgrelid WHERE NOT tgisinternal
     UNION ALL SELECT format('POLICY %I of %s', polname, label),
@@ -88,14 +100,14 @@ WITH namespace AS (
     UNION ALL SELECT label,
             concat_ws(' ', prokind, prosecdef,
                 CASE WHEN prokind <> 'a' THEN concat(provolatile, proisstrict, prosrc) END),
-            concat_ws(' ', CASE WHEN prokind <> 'a' THEN pg_get_functiondef(oid) END, obj_description(oid, 'pg_proc'))
+            CASE WHEN prokind <> 'a' THEN pg_get_functiondef(oid) ELSE '' END
         FROM routine
     UNION ALL SELECT label, '', concat_ws(' ', aggtransfn, aggfinalfn, aggtranstype::regtype, agginitval)
         FROM pg_aggregate JOIN routine r ON r.oid = aggfnoid
     UNION ALL SELECT label,
             concat_ws(' ', typtype, typnotnull,
                 ARRAY(SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder)),
-            concat_ws(' ', format_type(nullif(typbasetype, 0), typtypmod), typdefault, obj_description(oid, 'pg_type'))
+            concat_ws(' ', format_type(nullif(typbasetype, 0), typtypmod), typdefault)
         FROM user_type t
     UNION ALL SELECT format('OPERATOR %s', o.oid::regoperator), '', oprcode::text
         FROM pg_operator o JOIN namespace n ON n.oid = oprnamespace
@@ -112,6 +124,8 @@ WITH namespace AS (
 )
 SELECT aspect, label, text
 FROM object, LATERAL (VALUES ('definition', exact), ('printed definition', printed)) AS part (aspect, text)
+UNION ALL SELECT 'comment', label, text FROM object_comment WHERE text IS NOT NULL
+UNION ALL SELECT 'options', label, item FROM relation, unnest(reloptions) AS item WHERE relkind = 'v'
 UNION ALL SELECT 'owner', label, pg_get_userbyid(owner)::text FROM owned
 UNION ALL SELECT CASE privilege_type WHEN 'MAINTAIN' THEN 'MAINTAIN privileges' ELSE 'privileges' END, label,
         format('%s %s %s %s', part, privilege_type, is_grantable,

@@ -80,6 +80,8 @@ async fn a_cutback_stops_at_schema_changes_that_postgresql_lacks() {
         ("ALTER TABLE t ENABLE ROW LEVEL SECURITY", "ALTER TABLE t DISABLE ROW LEVEL SECURITY", "TABLE public.t"),
         ("ALTER POLICY odd ON t USING (false)", "ALTER POLICY odd ON t USING (id % 2 = 1)", "POLICY odd"),
         (&view(1), &view(2), "VIEW public.small"),
+        ("COMMENT ON COLUMN t.v IS 'a value'", "COMMENT ON COLUMN t.v IS NULL", "comment of TABLE public.t"),
+        ("ALTER VIEW small SET (security_barrier)", "ALTER VIEW small RESET (security_barrier)", "options of VIEW"),
         ("ALTER VIEW small OWNER TO guest", "ALTER VIEW small OWNER TO quorate", "owner of VIEW public.small"),
         ("ALTER TABLE t DROP CONSTRAINT positive", "ALTER TABLE t ADD CONSTRAINT positive CHECK (v > 0)", "positive"),
         ("GRANT UPDATE (v) ON t TO guest", "REVOKE UPDATE (v) ON t FROM guest", "privileges of TABLE public.t"),
@@ -114,6 +116,10 @@ async fn a_cutback_warns_of_a_view_that_was_replaced_on_both_servers() {
     migration.run("--cutback", 1, &["PostgreSQL lacks a change", "definition of VIEW public.added"]).await;
     migration.write(Side::Postgres, &view("added", 3)).await;
     migration.run("--cutback", 1, &["PostgreSQL lacks a change to the printed definition of VIEW public."]).await;
+    // These change the view in PostgreSQL too, but cannot be the grid's change.
+    let (comment, option) = ("COMMENT ON VIEW small IS 'few rows'", "ALTER VIEW small SET (security_barrier = true)");
+    migration.write(Side::Postgres, &format!("{comment}; {option}")).await;
+    migration.run("--cutback", 1, &["PostgreSQL lacks a change to the printed definition of VIEW public.small"]).await;
     migration.write(Side::Postgres, &changes).await;
     let names = "the printed definition of VIEW public.added; the printed definition of VIEW public.small";
     migration.run("--cutback", 0, &["Warning: these have changed on both servers", names, OPEN]).await;
