@@ -137,8 +137,8 @@ pub trait DeepCopy {
     fn deep_copy(&self) -> Self;
 }
 
-/// The stack that the library's `clone` takes for one level of an expression, with a margin.
-const CLONE_FRAME: usize = if cfg!(debug_assertions) { 64 << 10 } else { 8 << 10 };
+/// The stack that the library's `clone` takes for one level of an expression: about 4 KiB unoptimized, with a margin.
+const CLONE_FRAME: usize = 8 << 10;
 /// Up to this depth a copy fits into the stack of any statement.
 const SHALLOW_DEPTH: usize = 128;
 
