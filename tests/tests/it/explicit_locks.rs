@@ -1,5 +1,6 @@
 //! A transaction that has taken a lock by a locking clause or LOCK TABLE commits only if the lock has lasted.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use quorate_tests::grid::{Grid, Options, SETTLE};
@@ -205,7 +206,34 @@ async fn lock_table_passes_for_share_on_a_stalled_host_only_once_that_cannot_com
     grid.finish().await;
 }
 
-/// Of twelve tables, some have their gates in the replica set that is down.
+/// Each stall outlasts a request to the gateway, but is too short for the leader to drop its locks.
+#[tokio::test(flavor = "multi_thread")]
+async fn lock_table_does_not_pass_for_share_on_a_host_that_stalls_twice() {
+    let mut grid = start(1).await;
+    let (mut sharer, mut owner) = (grid.session(2), grid.session(3));
+    must(&mut sharer, "BEGIN; SELECT FROM m WHERE id = 1 FOR SHARE").await;
+    let has_locked = Cell::new(false);
+    grid.instance(2).signal("STOP");
+    let locking = async {
+        must(&mut owner, "BEGIN; LOCK TABLE m").await;
+        has_locked.set(true);
+    };
+    let stalling = async {
+        for (ms, signal) in [(2200, "CONT"), (1100, "STOP"), (2450, "CONT")] {
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+            grid.instance(2).signal(signal);
+        }
+        let was_passed = has_locked.get();
+        let ended = sharer.batch("COMMIT").await;
+        assert!(!was_passed || ended.is_err(), "two transactions held conflicting locks, and both commit");
+    };
+    tokio::join!(locking, stalling);
+    must(&mut owner, "COMMIT").await;
+    grid.finish().await;
+}
+
+/// Of the tables in slot 0, some have their gates in the replica set that is down. Of those with homes all over the
+/// slots, some have both their rows and their gates there.
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_pass_the_ddl_of_a_silent_host_whose_replica_set_is_down() {
     let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
@@ -213,10 +241,12 @@ async fn readers_pass_the_ddl_of_a_silent_host_whose_replica_set_is_down() {
     let (home, other) = (grid.leader(1).await, grid.leader(3).await);
     must(&mut grid.session(home), "ALTER DATABASE demo PLACEMENT auto").await;
     let (mut reader, mut owner) = (grid.session(home), grid.session(other));
-    let tables = Vec::from_iter((0..12).map(|number| format!("t{number}")));
-    for table in &tables {
-        must(&mut reader, &format!("CREATE TABLE {table} AS SELECT 1 AS id")).await;
+    let tables = Vec::from_iter((0..52).map(|number| format!("t{number}")));
+    for (number, table) in tables.iter().enumerate() {
+        let slot = number.saturating_sub(11) * 101;
+        must(&mut reader, &format!("CREATE TABLE {table} (id int) DISTRIBUTE BY HOME ({slot})")).await;
     }
+    must(&mut reader, "INSERT INTO t0 VALUES (1)").await;
     must(&mut owner, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; TRUNCATE {}", tables.join(", "))).await;
     grid.instance(other).signal("STOP");
     must(&mut reader, "BEGIN ISOLATION LEVEL READ COMMITTED").await;

@@ -8,18 +8,19 @@
 //!
 //! Every future here may be dropped: its wait and its request are then withdrawn.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_sql::storage::Gateways as _;
 use quorate_txn::coordinator::{RetryCause, TxnError};
 use quorate_txn::element::LOCK_SILENCE_MAX;
 use quorate_txn::protocol::TxnId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Block, Blocker, Blocks, OwnerState, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
+use super::{Block, Blocker, Blocks, OwnerState, POLL_MAX, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
 use crate::database::gateways::REQUEST_TIMEOUT;
 use crate::database::state::DatabaseState;
 use crate::store::catalog::{UNPLANNED_TABLES, table_key};
@@ -82,8 +83,8 @@ impl Drop for WaitEntry<'_> {
 struct BlockRequest<'a> {
     holder: &'a mut TableHolder,
     blocks: Blocks,
-    /// When the first message was sent that timed out at some gateway.
-    stalled_since: Option<Instant>,
+    /// The gateways that have not responded since a message to them timed out, and when that message was sent.
+    stalled_since: BTreeMap<u32, Instant>,
 }
 
 impl BlockRequest<'_> {
@@ -93,8 +94,11 @@ impl BlockRequest<'_> {
         let sent = Instant::now();
         let responses = self.holder.database.broadcast::<Vec<Txn>>(&request).await;
         if sent.elapsed() >= REQUEST_TIMEOUT {
-            self.stalled_since.get_or_insert(sent);
+            for gateway in self.holder.database.numbers() {
+                self.stalled_since.entry(gateway).or_insert(sent);
+            }
         }
+        self.stalled_since.retain(|stalled, _| responses.iter().all(|(gateway, ..)| gateway != stalled));
         responses.into_iter().flat_map(|(.., users)| users).collect()
     }
 
@@ -117,8 +121,9 @@ impl BlockRequest<'_> {
     /// Returns once a claim has succeeded.
     async fn acquire(&mut self, users: Vec<Txn>, policy: WaitPolicy) {
         self.outlast(users, policy.yields).await;
-        if let Some(since) = self.stalled_since.filter(|_| policy.outlasts_stalls) {
-            tokio::time::sleep_until(since + ROW_LOCKS_GONE).await;
+        // Claims go on meanwhile, because a gateway that recovers between two stalls keeps its row locks.
+        while policy.outlasts_stalls && self.stalled_since.values().any(|since| since.elapsed() < ROW_LOCKS_GONE) {
+            tokio::time::sleep(POLL_MAX).await;
             let users = self.send(Stage::Claimed, &[]).await;
             self.outlast(users, policy.yields).await;
         }
@@ -269,9 +274,9 @@ impl TableHolder {
         let blocks = missing_blocks(&self.granted, blocks);
         let Some(table) = table_to_report(blocks.keys().copied()) else { return Ok(()) };
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
-        let mut request = BlockRequest { holder: self, blocks, stalled_since: None };
+        let mut request = BlockRequest { holder: self, blocks, stalled_since: BTreeMap::new() };
         let users = request.send(Stage::Claimed, &[]).await;
-        if !users.is_empty() || request.stalled_since.is_some() {
+        if !users.is_empty() || !request.stalled_since.is_empty() {
             supervise(&database, txn, wait, Some(table), policy.timeout, request.acquire(users, policy)).await?;
         }
         request.holder.block_log.extend(request.blocks.iter().map(|(table, block)| (*table, *block)));
@@ -283,7 +288,7 @@ impl TableHolder {
     pub(crate) async fn outlast_users(&mut self, table: u32, timeout: Option<Duration>) -> Result<(), TxnError> {
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
         let blocks = [(table, Block::AllAndReaders)].into();
-        let mut request = BlockRequest { holder: self, blocks, stalled_since: None };
+        let mut request = BlockRequest { holder: self, blocks, stalled_since: BTreeMap::new() };
         let users = request.send(Stage::Postponed, &[]).await;
         supervise(&database, txn, wait, Some(table), timeout, request.await_end(users)).await
     }

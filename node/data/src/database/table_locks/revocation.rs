@@ -22,14 +22,15 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 const ACCESS_GATE: u8 = 0;
 
 impl DatabaseState {
-    /// Whether the blocks of an owner whose gateway is slow or silent may be dropped. If it `may_abort`, this aborts an
-    /// owner that relies on them.
-    pub(super) async fn revoke(&self, owner: Txn, state: &OwnerState, may_abort: bool) -> bool {
+    /// Revokes the blocks of an owner whose gateway is slow or silent, and returns the tables whose blocks must stay.
+    /// If it `may_abort`, this aborts an owner that relies on them.
+    pub(super) async fn revoke(&self, owner: Txn, state: &OwnerState, may_abort: bool) -> Vec<u32> {
         // No message follows a grant, so a requested block may have been granted.
         let blocks = state.granted.iter().chain(&state.requested);
         let tables = Vec::from_iter(blocks.filter(|(_, block)| **block == Block::AllAndReaders).map(|(id, _)| *id));
-        let attempts = tables.into_iter().map(|table| self.revoke_block(TxnId(owner), table, may_abort));
-        join_all(attempts).await.into_iter().all(|is_revoked| is_revoked)
+        let attempts = tables.iter().map(|table| self.revoke_block(TxnId(owner), *table, may_abort));
+        let results = join_all(attempts).await;
+        tables.into_iter().zip(results).filter(|(_, is_revoked)| !is_revoked).map(|(table, _)| table).collect()
     }
 
     async fn revoke_block(&self, owner: TxnId, table: u32, may_abort: bool) -> bool {

@@ -158,25 +158,36 @@ impl DatabaseState {
             let (mut graph, owners) = Box::pin(self.wait_graph(&mut lags)).await;
             // Responses are also late behind large requests, which do not delay pings.
             let is_slow = |gateway| lags.is_excessive(gateway) && self.router.peers().has_lagged(gateway);
+            // Each owner whose blocks are dropped, with the tables whose blocks stay.
             let mut dropped = Vec::new();
             for (owner, state) in known.iter().filter(|(owner, _)| gateway_of(**owner) != self.own()) {
                 let gateway = gateway_of(*owner);
                 let (heard, is_slow) = (lags.heard.get(&gateway).copied(), is_slow(gateway));
-                let is_dropped = if heard.is_some_and(|heard| heard >= asked) && !is_slow {
+                if heard.is_some_and(|heard| heard >= asked) && !is_slow {
                     // The message that ended these blocks was lost.
-                    !owners.contains_key(owner)
+                    dropped.extend((!owners.contains_key(owner)).then_some((*owner, Vec::new())));
+                } else if self.router.peers().has_ended(gateway) {
+                    dropped.push((*owner, Vec::new()));
                 } else {
                     let may_abort = is_slow || heard.unwrap_or(began).elapsed() >= LOCK_SILENCE_MAX;
-                    self.router.peers().has_ended(gateway) || Box::pin(self.revoke(*owner, state, may_abort)).await
-                };
-                dropped.extend(is_dropped.then_some(*owner));
+                    dropped.push((*owner, Box::pin(self.revoke(*owner, state, may_abort)).await));
+                }
             }
             let deadlock = graph.deadlock(txn);
             if graph.ahead_of(txn).next().is_some() {
                 graph.rows.extend(Box::pin(advisory_waits(self)).await);
             }
             self.table_locks.change(|state| {
-                state.owners.retain(|owner, _| !dropped.contains(owner));
+                for (owner, remaining) in &dropped {
+                    if remaining.is_empty() {
+                        state.owners.remove(owner);
+                    } else if let Some(held) = state.owners.get_mut(owner)
+                        && held.number == known[owner].number
+                    {
+                        held.granted.retain(|table, _| remaining.contains(table));
+                        held.requested.retain(|table, _| remaining.contains(table));
+                    }
+                }
                 // The messages that withdrew these requests were lost.
                 for (owner, new) in owners.iter().filter(|(owner, _)| gateway_of(**owner) != self.own()) {
                     if let Some(old) = state.owners.get_mut(owner)
